@@ -51,8 +51,8 @@ def _transfers(view: View, plan: DirectPlan) -> Picture:
     np.add.at(matrix, (row, column), plan.amount * view.weight)
 
     from_label, to_label = f"from {groups.kind}", f"to {groups.kind}"
-    sender_names = [groups.names[group] for group in senders]
-    receiver_names = [groups.names[group] for group in receivers]
+    sender_names = [groups.names[group] for group in senders.tolist()]
+    receiver_names = [groups.names[group] for group in receivers.tolist()]
     figure, (axes,) = canvas(float(np.clip(0.3 * len(senders), 1.4, 3.4)))
     cells = np.where(matrix > 0, matrix, np.nan)
     charts.heat_map(

@@ -199,7 +199,8 @@ def _draw_bars(
     """Draw a bar up from `base` for each stage of whose replicas the pool has a share."""
     stages = iteration.plan.stages
     layer_height = MAX_BAR_HEIGHT / max(stage.layers for stage in stages)
-    layer_counts = np.where(shares > 0, [stage.layers for stage in stages], 0)
+    stage_layers: IntArray = np.array([stage.layers for stage in stages])
+    layer_counts = np.where(shares > 0, stage_layers, 0)
     centres = _column_centres(len(stages))
     widths = min(BAR_FILL * _column_width(len(stages)), MAX_BAR_WIDTH) * shares
 

@@ -155,7 +155,7 @@ def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
         {
             "resource": view.resource_names[resource],
             "capacity": text(view.capacity[resource]),
-            "peak": text(in_use[:, resource].max()),
+            "peak": text(int(in_use[:, resource].max())),
             "utilisation": text(utilisation[resource], SHARE),
         }
         for resource in order[:MOST_ROWS]

@@ -104,7 +104,7 @@ def question_to_change(result: Result, instance: HeterogeneousTraining) -> Quest
 def _with_sections_as_overrides(question: Question) -> Question:
     """Move the sections that `train` gets as overrides."""
     data = dict(question.data)
-    overrides = {}
+    overrides: dict[str, Any] = {}
     for section in ("search", "limits", "training"):
         section_values = data.pop(section, None) or {}
         overrides |= {f"{section}.{name}": value for name, value in section_values.items()}

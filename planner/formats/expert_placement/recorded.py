@@ -173,7 +173,8 @@ def add_pass_size(data: InstanceData, routed: ArrayLike, top_k: int | None) -> N
     """
     if top_k:
         counts = np.asarray(routed)
-        data["workload"]["tokens_per_pass"] = math.ceil(np.median(counts[counts > 0]) / top_k)
+        pass_sizes = counts[counts > 0]
+        data["workload"]["tokens_per_pass"] = math.ceil(np.median(pass_sizes) / top_k)
         data.comments["workload"] = "`tokens_per_pass` is the median pass of the ranks read."
 
 

@@ -182,7 +182,9 @@ class _Recording:
 
         # Look up the expert [layers, tokens, k] in each slot. Negative ids (padding) give -1.
         layer = np.arange(len(placement))[:, None, None]
-        experts = np.where(slots < 0, -1, placement[layer, np.maximum(slots, 0)])
+        slot_or_first = np.maximum(slots, 0)
+        expert_in_slot = placement[layer, slot_or_first]
+        experts = np.where(slots < 0, -1, expert_in_slot)
         self.pass_traces[pass_id].append(experts.swapaxes(0, 1))
 
     def _add_loads(self, pass_id: int, record: Any, placement: NDArray[Any]) -> None:

@@ -141,5 +141,5 @@ def _amounts(
             first_link = links[tier] - (links[tier] - routes.tier_start[tier]) % lanes
             is_used = links[tier] != NO_LINK
             used = (column[is_used].tolist() for column in (first_link, target, subflows.size))
-            for amount in zip(*used, strict=True):
-                yield step, *amount
+            for link, target_leaf, size in zip(*used, strict=True):
+                yield step, link, target_leaf, size

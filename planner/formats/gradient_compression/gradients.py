@@ -133,7 +133,7 @@ def _measure_choices(
             if spectrum is None:
                 spectrum = _squared_singular_values(matrix)
             size = _VALUE_BYTES * rank * sum(matrix.shape)
-            squared_error = spectrum[:-rank].sum()
+            squared_error: float = spectrum[:-rank].sum()
         elif density := setting.get("density"):
             # The entries of the largest magnitude are sent, each as a value and an index.
             entries = max(1, round(density * values.size))

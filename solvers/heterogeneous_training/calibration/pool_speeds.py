@@ -162,7 +162,8 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
         layout_means = np.bincount(layout_of, errors) / plans_per_layout
         within_layouts = (errors - layout_means[layout_of]) / NOISE
 
-        deviations = (layout_means - np.median(errors[spans_pools])) / LAYOUT_ERROR
+        spanning_errors = errors[spans_pools]
+        deviations = (layout_means - np.median(spanning_errors)) / LAYOUT_ERROR
         between_layouts = np.sign(deviations) * np.sqrt(np.log1p(deviations**2))
 
         prior = np.log(speeds / speeds.min()) / SPEED_SPREAD

@@ -163,7 +163,9 @@ class FamilyTable:
     def below(self, seconds: float) -> IntArray:
         """Return the families that may fit and beat `seconds`, the lowest work bound first."""
         families = np.flatnonzero((self.bounds < seconds) & (self.shortfall <= 0))
-        return families[np.argsort(self.bounds[families], kind="stable")]
+        order: IntArray = np.argsort(self.bounds[families], kind="stable")
+        by_bound: IntArray = families[order]
+        return by_bound
 
     def configurations(self, families: IntArray) -> Configurations:
         """Return the configurations of some families, with bounds from their work alone."""

@@ -13,8 +13,7 @@ Each solve returns a `Draft`, which is a summary of `train` without its advice.
 
 import math
 from collections.abc import Mapping
-from functools import partial
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, Protocol, cast
 
 from planner.api.training.caution import Caution
 from planner.api.training.diagnosing.file_layout import FileLayout
@@ -35,10 +34,21 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
 
+class DraftSolver(Protocol):
+    """A `partial` of `solve_draft`; mypy would bind a field of type `partial` like a method."""
+
+    @property
+    def keywords(self) -> dict[str, Any]:
+        """The arguments that are already set."""
+
+    def __call__(self, **arguments: Any) -> Draft:
+        """Solve with these further arguments."""
+
+
 class Inquiry(NamedTuple):
     """The job of a file, and all that is needed to choose a plan for it."""
 
-    solve: partial[Draft]
+    solve: DraftSolver
     """`solve_draft` with all arguments but `overrides`."""
     configuration: Configuration
     file_overrides: OverrideList
@@ -129,7 +139,7 @@ def recommend(inquiry: Inquiry) -> Draft:
 
 
 def _better_if_sharded(
-    solve: partial[Draft], unsharded: Draft, overrides: OverrideList, run: Run
+    solve: DraftSolver, unsharded: Draft, overrides: OverrideList, run: Run
 ) -> Draft | None:
     """Return the draft under `overrides`, if `unsharded` is infeasible, or slower on fewer GPUs."""
     if unsharded.result.is_infeasible:
@@ -147,7 +157,7 @@ def _better_if_sharded(
 
 
 def _solve_restricted(
-    solve: partial[Draft], overrides: OverrideList, run: Run, max_seconds: float = math.inf
+    solve: DraftSolver, overrides: OverrideList, run: Run, max_seconds: float = math.inf
 ) -> Draft | None:
     """Return the draft under these overrides, if it has a step of at most `max_seconds`."""
     try:

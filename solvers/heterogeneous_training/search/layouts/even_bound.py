@@ -74,7 +74,8 @@ def _even_split_bounds(table: FamilyTable, configs: Configurations) -> FloatArra
             selected = has_enough_gpus & (configs.stages == stages) & (chunks_per_stage == chunks)
             selected_costs = costs.take(family_of_config[selected])
             seconds = _pipeline_bound(table.view, selected_costs, stages, chunks)
-            bounds[selected] = np.minimum(bounds[selected], seconds)
+            known_bounds = bounds[selected]
+            bounds[selected] = np.minimum(known_bounds, seconds)
 
     # The user's trials rescale the predicted times; the bound must hold for the smallest factor.
     return np.asarray(bounds * table.view.corrections.least_factor)
