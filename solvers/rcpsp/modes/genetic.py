@@ -165,7 +165,8 @@ class Population:
     def _lag_violation(self, schedules: Schedules) -> IntArray:
         """Return the periods (p, soft arcs) by which each arc is violated; negative for slack."""
         source, target, lag, from_end = self._soft_arcs.T
-        source_time = np.where(from_end, schedules.end[:, source], schedules.start[:, source])
+        source_end, source_start = schedules.end[:, source], schedules.start[:, source]
+        source_time = np.where(from_end, source_end, source_start)
         violation: IntArray = source_time + lag - schedules.start[:, target]
         return violation
 
@@ -184,7 +185,8 @@ class Population:
         is_advanced, is_delayed = self._rng.random((2, *violation.shape)) < _REPAIR_PROBABILITY
 
         advance_by_arc = np.where(is_advanced, violation, 0)
-        release_by_arc = np.where(is_delayed, start[:, anchor] + violation, 0)
+        delayed_start = start[:, anchor] + violation
+        release_by_arc = np.where(is_delayed, delayed_start, 0)
         advance = self._largest_by_activity(advance_by_arc, late)
         release = self._largest_by_activity(release_by_arc, anchor)
         return advance, release
@@ -277,7 +279,8 @@ class Population:
         # An activity whose tardiness has a cost aims at only a share of the inherited tardiness.
         kept_share = self._rng.uniform(_MIN_KEPT_TARDINESS, 1, (_POPULATION, 1))
         tolerated_end = dates.due + (kept_share * dates.tardiness(inherited_end)).astype(np.int64)
-        return np.where(dates.weight > 0, np.minimum(target, tolerated_end), target)
+        due_target = np.minimum(target, tolerated_end)
+        return np.where(dates.weight > 0, due_target, target)
 
     def _random_modes(self, activities: IntArray) -> IntArray:
         """Draw a usable mode for each of the activities, with the probabilities of the guide."""

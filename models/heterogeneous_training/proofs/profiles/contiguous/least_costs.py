@@ -5,7 +5,7 @@ Each bound adds up the n smallest values of one cost. The bounds are tabulated f
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.gradient_sync import exposed_sync
 from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.proofs.profiles.families import layer_seconds, runners_of
@@ -94,7 +94,7 @@ class LeastLayerCosts:
             window=np.inf,
         )
 
-    def slots(self, gpus: FloatArray) -> FloatArray:
+    def slots(self, gpus: FloatArray | IntArray) -> FloatArray:
         """Return the slots `[runner, case]` for several cases of GPU counts `[case, cluster]`."""
         slots = gpus.T[self._clusters] / self._slot_gpus
         return np.asarray(np.floor(slots) if self._has_integer_slots else slots)
