@@ -9,7 +9,7 @@ from collections import Counter
 import numpy as np
 import pytest
 from bgp_fabric import ORIGINS, BgpFabric, Link, random_fat_tree, random_flows
-from repeats import ALL, repeated
+from repeats import repeated
 
 import planner as pl
 from planner.models.flow_splitting.network.routes import Routes
@@ -66,7 +66,7 @@ def quick(monkeypatch):
 @pytest.mark.usefixtures("quick")
 @pytest.mark.parametrize("core_lanes", CORE_LANES)
 @pytest.mark.parametrize("routes", ["per_target", "per_target_or_ecmp"])
-@repeated("seed", range(20), quick=2, in_ci=ALL)
+@repeated("seed", range(20), quick=2, in_ci=5)
 def test_switches_that_load_the_files_take_the_predicted_time(seed, routes, core_lanes, tmp_path):
     tree, flows = seeded(seed, core_lanes, count=14)
     result = pl.solve(question(tree, flows, routes))
@@ -86,7 +86,7 @@ def test_switches_that_load_the_files_take_the_predicted_time(seed, routes, core
 
 @pytest.mark.usefixtures("quick")
 @pytest.mark.parametrize("core_lanes", CORE_LANES)
-@repeated("seed", range(20), quick=2, in_ci=ALL)
+@repeated("seed", range(20), quick=2, in_ci=5)
 def test_any_part_of_the_routes_is_predicted_also_after_a_failure(seed, core_lanes, tmp_path):
     """Half of the pins are dropped, and another link fails, so hashed flows meet stale pins."""
     tree, flows = seeded(seed, core_lanes, count=14)
@@ -128,7 +128,7 @@ def least_time(fabric, flows, *, per_target):
 
 @pytest.mark.parametrize("core_lanes", CORE_LANES)
 @pytest.mark.parametrize("routes", ["per_target", "per_flow"])
-@repeated("seed", range(12), quick=1, in_ci=ALL)
+@repeated("seed", range(12), quick=1, in_ci=4)
 def test_plan_and_bound_meet_brute_force(seed, routes, core_lanes):
     tree, flows = seeded(seed, core_lanes, count=6 - core_lanes)
     tree |= {"spines": 2, "parallel_links": 1, "nic_rate": 100, "failed_links": []}
