@@ -163,6 +163,13 @@ def test_a_hybrid_strategy_on_one_node_needs_no_edit(tmp_path):
     assert not [each for each in found.recommended.changes if "fsdp" in each.name]
 
 
+def test_an_unwrapped_model_is_not_said_to_peak_before_its_gradients_exist(tmp_path):
+    path = script(tmp_path, "14B", gpus=8, fsdp="full_shard", steps=1)
+    path.write_text(path.read_text().replace(" auto_wrap", ""))
+    text = text_of(pl.diagnose(path, "H100:8"))
+    assert "at the peak, in the backward pass, with unreduced gradients counted as buffers" in text
+
+
 @exhaustive
 def test_the_smallest_repair_of_a_model_without_wrapping_wraps_it(tmp_path):
     path = script(tmp_path, "14B", gpus=8, fsdp="full_shard", steps=1)

@@ -264,6 +264,9 @@ def _peak_words(iteration: Iteration, stage: StageCosts) -> str:
     if training.offloaded:
         return f"{place}, without what is offloaded"
 
+    if stage.peak_moment == "backward" and not training.fsdp_wrap:
+        return f"{place}, with unreduced gradients counted as buffers"
+
     has_gradients = stage.breakdown is not None and stage.breakdown.gradients
     if stage.peak_moment in ("loss", "backward") and not has_gradients:
         return ", before the backward pass creates gradients"
