@@ -169,8 +169,9 @@ class Layout:
 
     @property
     def is_unwrapped(self) -> bool:
-        """Whether FSDP holds the whole model as one unit; Trainer wraps any PEFT model."""
-        return self.uses_trainer_fsdp and not self.recipe.fsdp_wrap and self.recipe.adapter is None
+        """Whether FSDP holds the whole model as one unit."""
+        is_wrapped_for_peft = self.uses_fsdp1 and self.recipe.adapter is not None
+        return self.uses_trainer_fsdp and not (self.recipe.fsdp_wrap or is_wrapped_for_peft)
 
     @cached_property
     def uses_autocast(self) -> bool:

@@ -112,6 +112,15 @@ def test_an_unwrapped_model_is_gathered_whole_beside_two_copies_of_its_gradient(
     assert (memory.buffers, memory.gradients) == (3 * 2 * 4160, 0)
 
 
+@pytest.mark.parametrize(("version", "traced_gib"), [(1, 0), (2, 73.85 - 22.19)])
+def test_with_adapters_only_fsdp2_needs_more_without_wrapping(version, traced_gib):
+    model = Transformer.named("qwen2.5-14b")
+    fields = {"adapter": Adapter(rank=16), "loss": "full", "recompute": "full"}
+    unwrapped = peak(model, 2048, fsdp_version=version, fsdp_wrap=False, **fields)
+    wrapped = peak(model, 2048, fsdp_version=version, **fields)
+    assert (sum(unwrapped) - sum(wrapped)) / 2**30 == pytest.approx(traced_gib, rel=0.03)
+
+
 def test_unwrapped_fsdp2_ends_with_two_copies_of_its_gradient_and_their_shard():
     model = small_model(layers=40, vocabulary=20)
     memory = peak(model, fsdp_version=2, fsdp_wrap=False, recompute="full")

@@ -108,6 +108,17 @@ def test_trls_own_launcher_for_fsdp2_wraps(tmp_path):
     assert priced(read(written(tmp_path, "TRL"), accelerate_config="fsdp2")) == (2, True, False)
 
 
+def test_under_fsdp2_a_model_with_adapters_needs_a_wrapping_policy(tmp_path):
+    path = written(tmp_path, "TRL", launcher={"fsdp_version": 2}, more={"use_peft": True})
+    found = read(path)
+    assert priced(found) == (2, False, False)
+
+    current = setup_of(found)
+    wrapped = current._replace(layout=current.layout.with_recipe(**found.improvements))
+    apply_changes(path, found.changes(current, wrapped))
+    assert priced(read(path)) == (2, True, False)
+
+
 def test_trainer_wraps_a_model_with_adapters_itself(tmp_path):
     found = read(written(tmp_path, "TRL", "full_shard", more={"use_peft": True}))
     assert priced(found) == (1, True, False)

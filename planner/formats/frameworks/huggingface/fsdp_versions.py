@@ -114,7 +114,7 @@ class Fsdp(NamedTuple):
     version: int
     offloads: bool
     wraps: bool
-    """Whether the price is that of wrapped layers, as it always is for LoRA."""
+    """Whether the price is that of wrapped layers, as it always is for LoRA under FSDP1."""
     refused: list[str]
     """The settings on which it raises an error."""
 
@@ -186,14 +186,16 @@ def _run(settings: Settings, name: str) -> Fsdp:
     if named := settings.matching(release.version):
         version = 2 if settings.value(named[0]) == "2" else 1
 
-    # Trainer wraps the layers of a PEFT model itself.
     has_policy = bool(settings.enabled_matching(release.wraps))
     wraps = has_policy and not settings.matching(release.never_wraps)
+
+    # Trainer wraps the layers of a PEFT model itself, but only under FSDP1.
+    is_wrapped_for_peft = version == 1 and settings.is_on("lora")
     return Fsdp(
         release=name,
         version=version,
         offloads=bool(settings.enabled_matching(release.offloads)),
-        wraps=wraps or settings.is_on("lora"),
+        wraps=wraps or is_wrapped_for_peft,
         refused=settings.matching(release.refuses.get(version, "")),
     )
 
