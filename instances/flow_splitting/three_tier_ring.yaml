@@ -5,6 +5,7 @@
 problem: flow_splitting
 schema_version: 2
 name: three_tier_ring
+source: Worked example
 
 cluster:
   pools:
