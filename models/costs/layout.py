@@ -179,6 +179,13 @@ class Layout:
         return self.recipe.uses_trainer and self.recipe.parameter_bytes == 4 and not self.uses_fsdp
 
     @property
+    def stores_wide_frozen_weights(self) -> bool:
+        """Whether frozen weights that are not quantised are loaded in 32 bits, or converted."""
+        uses_fsdp2 = self.uses_trainer_fsdp and not self.uses_fsdp1
+        is_converted = uses_fsdp2 and self.recipe.fsdp2_widens_frozen
+        return self.recipe.has_wide_frozen_weights or is_converted
+
+    @property
     def casts_frozen_weights(self) -> bool:
         """Whether autocast makes 16-bit copies of frozen weights; FSDP gathers them in 16 bits."""
         return self.recipe.has_wide_frozen_weights and not self.uses_fsdp

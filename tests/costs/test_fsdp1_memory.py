@@ -154,3 +154,12 @@ def test_zero2_copies_the_last_layers_gradient_before_it_frees_any_weights():
     model = Transformer.named("llama-2-7b").model_copy(update={"layers": 8})
     fields = OFFLOADED | {"data": 8, "sharding": "gradients", "recompute": "full", "loss": "full"}
     assert sum(peak(model, 256, **fields)) / 2**30 == pytest.approx(4.52, rel=0.02)
+
+
+@pytest.mark.parametrize(("version", "further_bytes"), [(1, 0), (2, 2)])
+def test_an_old_accelerate_widens_the_frozen_weights_only_under_fsdp2(version, further_bytes):
+    model = Transformer.named("qwen2.5-14b")  # It has 14.77 billion parameters.
+    fields = {"adapter": Adapter(rank=16), "recompute": "full", "fsdp_version": version}
+    widened = peak(model, 2048, fsdp2_widens_frozen=True, **fields)
+    growth = sum(widened) - sum(peak(model, 2048, **fields))
+    assert growth == pytest.approx(further_bytes * 14.77e9 / 4, rel=0.01)

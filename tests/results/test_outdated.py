@@ -300,3 +300,23 @@ def test_a_sharding_is_checked_with_the_activations_of_today(sequence, is_same_s
     stored._written = written
 
     assert pl.verify(of_release(pl.solve(stored))).verdict == verdict
+
+
+def test_a_sharding_with_corrected_activations_keeps_its_throughput_in_tokens():
+    written = {
+        "problem": "hierarchical_sharding",
+        "schema_version": 2,
+        "name": "sharding",
+        "cluster": {"base": "dgx_h100", "nodes": 1},
+        "model": "llama-2-7b",
+        "job": {"sequence": 1024, "global_batch": 8},
+    }
+    data = pl.load(written).expanded_data()
+    data["training"]["batch"]["activations"] = "1 GB"
+    data["training"]["batch"].pop("tokens", None)  # Early releases did not store them.
+    stored = validate(data, edition="none")
+    stored._written = written
+
+    result = of_release(pl.solve(stored))
+    assert pl.verify(result).outdated
+    assert result.performance.figure.value == pytest.approx(8 * 1024 / result.value)

@@ -41,7 +41,7 @@ class Weights(NamedTuple):
         if layout.recipe.adapter is None:
             return cls(parameters)
         precision = layout.recipe.frozen_precision if is_quantisable else "bf16"
-        is_wide = precision == "bf16" and layout.recipe.has_wide_frozen_weights
+        is_wide = precision == "bf16" and layout.stores_wide_frozen_weights
         widening = parameters * (MASTER_BYTES - COMPUTED_BYTES) if is_wide else 0.0
         return cls(adapters, parameters * FROZEN_BYTES[precision], widening)
 

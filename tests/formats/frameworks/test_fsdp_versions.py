@@ -236,3 +236,11 @@ def test_no_edit_loses_gradients_under_a_launcher_that_offloads(tmp_path, progra
 def test_no_edit_of_any_spelling_loses_gradients(tmp_path, program, more):
     for spelling in spellings(program):
         check_edits(tmp_path, program, spelling, more)
+
+
+@pytest.mark.parametrize(("program", "widens"), [("LLaMA-Factory", True), ("TRL", False)])
+def test_only_llama_factory_is_priced_with_the_fsdp2_of_an_old_accelerate(
+    tmp_path, program, widens
+):
+    found = read(written(tmp_path, program, launcher={"fsdp_version": 2}))
+    assert found.layout.recipe.fsdp2_widens_frozen is widens

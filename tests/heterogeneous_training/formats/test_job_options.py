@@ -58,6 +58,7 @@ OTHER_VALUES = {
     "loss_scaling": True,
     "wide_adapters": True,
     "wide_frozen_weights": True,
+    "fsdp2_widens_frozen": True,
     "wide_moments": True,
     "reduce_bucket_size": "auto",
     "live_parameters": 2 * 10**9,
@@ -93,6 +94,7 @@ NO_SETTING = {
 EVERYWHERE = {
     "wide_adapters": "the export says that TRL casts them, which needs less memory",
     "wide_frozen_weights": "applies only to LoRA in Trainer, where the export writes `dtype`",
+    "fsdp2_widens_frozen": "describes the installed packages",
     "wide_moments": "applies only to 16-bit weights, where the export writes `optim`",
     "efficient_attention": "applies only without `flash_attention`",
     "fsdp_version": "priced only for Trainer's FSDP, where the export notes it",

@@ -169,6 +169,8 @@ def _job_and_sharding(
     loads_32_bits = "dtype" in settings.roles and not settings.is_on("half_weights")
     if "adapter" in job and loads_32_bits and job["framework"] != "deepspeed":
         job["wide_frozen_weights"] = True
+    if settings.traits.fsdp2_widens_frozen:  # It also applies to an advised move to LoRA or FSDP2.
+        job["fsdp2_widens_frozen"] = True
 
     has_quantised_weights = job.get("frozen_precision", "bf16") != "bf16"
     has_deepspeed_adapters = "adapter" in job and job["framework"] == "deepspeed"

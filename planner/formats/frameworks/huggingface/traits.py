@@ -37,6 +37,8 @@ class Traits(NamedTuple):
     """Whether its losses for SFT and DPO hold no full logits by default."""
     has_fused_deltanet: bool = False
     """Whether it installs the fused kernels for linear attention (Gated DeltaNet)."""
+    fsdp2_widens_frozen: bool = False
+    """Whether it needs Accelerate 1.11 or earlier, whose FSDP2 stores all weights in 32 bits."""
     has_sink_kernel: bool = False
     """Whether it loads a kernel of its own for attention with sinks."""
     freezes_encoder: bool = False
