@@ -19,6 +19,10 @@ def compiled(function, **_):
 
 def warm_up_compiler():
     """Import the compiler, which each forked report would otherwise do again."""
+    # In a CUDA build, compiling registers a fake GPU. Autograd would start a thread for it and then
+    # refuse to run in a fork, unless it has counted the devices before.
+    torch.ones((), requires_grad=True).backward()
+
     compiled(lambda values: values.sin() * values)(torch.ones(2, requires_grad=True))
 
 
