@@ -95,7 +95,7 @@ RULES = {
     r"`--set split=nearest` plans for that": nearest_replica,
     r"slots? \| (\S+ \w+) \| \S+ \| by EPLB, with `(\S+): (\d+)`": other_slots,
     r"Use .+ slots? per GPU: (.+) faster than this plan": advised_slots,
-    r"To fit them with 20 % of the memory free, use .*": fitting_size,
+    r"To fit the weights with 20 % of the memory free, use .*": fitting_size,
     r"this needs `(\S+): (\d+)`": lambda q, match: q.changed(f"{match[1]}={match[2]}"),
     r"`objective: step_load` counts that": balanced_steps,
     r"`workload.held_back: 0` plans on the whole recording": whole_recording,

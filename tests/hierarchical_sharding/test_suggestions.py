@@ -75,6 +75,7 @@ PROSE_RULES = {
     rf"Twice the usable memory saves the best plan {TIME}": more_memory,
     rf"Twice the achieved rate (.*) saves at least {TIME}": more_bandwidth,
     r"[Ss]et `[\w.]+: [^`]+`": quoted_settings,
+    r"which Trainer's FSDP would reduce in 2 bytes": no_advice,
     r"A plan .*: --set '(limits.memory=.*)'": other_limit,
 }
 """Remarks and bottlenecks, whose changes exist only as text."""

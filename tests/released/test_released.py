@@ -50,8 +50,8 @@ def assert_holds(result: Path) -> None:
     assert verification.status == json.loads(result.read_text("utf-8"))["status"]
     assert verification.ok or (verification.outdated and verification.problem in CORRECTED)
     if verification.outdated and verification.plan_holds is not None:
-        # The template on Frontier filled more memory than Trainer's allocator leaves.
-        is_too_full = re.fullmatch(r"0\.\d+\.\d/hierarchical_sharding/template", label(result))
+        # The early template on Frontier filled more memory than Trainer's allocator leaves.
+        is_too_full = re.fullmatch(r"0\.[1-5]\.\d/hierarchical_sharding/template", label(result))
         assert verification.plan_holds == (label(result) != INFEASIBLE_TODAY and not is_too_full)
 
 

@@ -291,7 +291,7 @@ DECISIONS = [
         ONE_GPU | {"GPU count": ["1", "2"], "Training tokens": "1B", "Price per GPU-hour": "2"},
     ),
     (SHARDING, {"Nodes": ["4", "8"]}),
-    (EXPERTS, {"Model": "mixtral-8x7b", "Nodes": ["1", "2"], "Spare slots": ["1", "2"]}),
+    (EXPERTS, {"Model": "qwen3-30b", "Nodes": ["1", "2"], "Spare slots": ["1", "2"]}),
     (GOSSIP, RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]}),
     (
         QUANTUM,

@@ -93,12 +93,15 @@ def _leaves_and_cores(switches: Switches, with_hosts: set[int]) -> tuple[set[int
 
     pod_of = {switch: number for number, pod in enumerate(pods) for switch in pod}
     leaves = set(with_hosts)
-    cores: set[int] = set()
     for switch in switches.neighbours.keys() - pod_of.keys():
-        neighbours = switches.neighbours[switch]
-        is_in_one_pod = len({pod_of.get(neighbour) for neighbour in neighbours}) == 1
-        (leaves if is_in_one_pod and len(neighbours) > 1 else cores).add(switch)
-    return leaves, cores
+        # A leaf without hosts has several spines in one pod, whereas a core has one in each.
+        spine_pods = [pod_of[peer] for peer in switches.neighbours[switch] if peer in pod_of]
+        if len(spine_pods) > 1 and len(set(spine_pods)) == 1:
+            leaves.add(switch)
+
+    # Such a leaf may be the only one that is still cabled to some spine.
+    in_pods = itertools.chain.from_iterable(switches.with_their_spines(leaves))
+    return leaves, switches.neighbours.keys() - in_pods
 
 
 def _arrange(switches: Switches, leaves: set[int], cores: set[int]) -> _Tree:

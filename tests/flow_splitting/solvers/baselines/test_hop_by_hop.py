@@ -141,7 +141,7 @@ def ratios_to_simulation(seed):
     hosts = LEAVES * HOSTS_PER_LEAF
     flows = [(host, (host + shift) % hosts) for host in range(hosts) for shift in (6, 11)]
 
-    tuning = tune_queue_pairs(pl.load(question(topology, flows, routes))._completed())
+    tuning = tune_queue_pairs(pl.load(question(topology, flows, routes))._completed()).plain
     switches = Switches(topology)
     default = switches.mean_time(flows, 1, 600, rng)
     tuned = switches.mean_time(flows, tuning.count, 60, rng)

@@ -4,12 +4,12 @@ import re
 
 import numpy as np
 import pytest
-from answer_text import said
 from repeats import repeated
 
 import planner as pl
 from benchmarks.support.hashing import seeded_planes
 from planner.api.answer import answer_of
+from planner.formats.applicable import main_export
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.evaluation.simulation.event_loop import FINE
@@ -224,11 +224,11 @@ def test_a_listed_ring_has_the_two_connections_of_any_ring(is_job):
 
 
 @pytest.mark.exhaustive
-def test_a_fat_tree_answer_gives_a_queue_pair_setting_as_the_fallback_to_pinning():
+def test_a_fat_tree_answer_offers_routes_that_the_switches_can_load():
     tree = {"kind": "fat_tree", "pods": 2, "cores_per_spine": 1, "core_rate": "0.5 GB/s"}
     result = pl.solve(load(SHORT, topology=tree, routes="per_flow", splitting="whole"))
-    assert result.headline.startswith("If you can choose paths, pin")
-    assert "cannot follow the plan, set `NCCL_IB_QPS_PER_CONNECTION=16`." in said(result)
+    assert result.headline.startswith("Pin 4 flows to one path each")
+    assert main_export(result).format == "frr-policy"
     network = dict(answer_of(result).question)["network"]
     assert network.endswith("leaves oversubscribed 2:1, core oversubscribed 4:1")
 
@@ -255,3 +255,21 @@ def test_the_headline_states_a_loss_beside_the_gain():
         r"faster than with tuned ECMP; the plan slows .*`c` by (\d+) %", result.headline
     )
     assert int(loss[1]) == pytest.approx(100 * (planned / hashed - 1), abs=1)
+
+
+@pytest.mark.exhaustive
+def test_an_answer_on_a_graph_gives_a_queue_pair_setting_as_the_fallback_to_pinning():
+    ends = [(leaf, spine) for leaf in ("l0", "l1") for spine in ("s0", "s1", "s2", "s3")]
+    hosts = [f"h{n}" for n in range(8)]
+    ends += [(host, f"l{n % 2}") for n, host in enumerate(hosts)]
+    links = [{"a": a, "b": b, "rate": "400G"} for a, b in ends]
+    collective = {"operation": "all_reduce", "algorithm": "ring", "size": "1 GB"}
+    result = pl.solve(
+        {
+            "problem": "flow_splitting",
+            "topology": {"kind": "graph", "links": links, "hosts": hosts},
+            "workload": {"collective": collective},
+        }
+    )
+    assert result.headline.startswith("If you can choose paths, ")
+    assert "cannot follow the plan, set `NCCL_IB_QPS_PER_CONNECTION=" in said(result)
