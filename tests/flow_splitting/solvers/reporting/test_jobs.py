@@ -4,6 +4,7 @@ import re
 
 import numpy as np
 import pytest
+from answer_text import said
 from repeats import repeated
 
 import planner as pl
