@@ -200,6 +200,8 @@ def test_a_model_with_a_device_map_is_not_sharded_while_it_fits_one_gpu(
 
 
 LORA = "stage: sft\nfinetuning_type: lora\nbf16: true\nper_device_train_batch_size: 1\n"
+NEW_ACCELERATE = {"job.fsdp2_widens_frozen": False}
+"""With it, FSDP2 keeps the frozen weights of a LLaMA-Factory job in 16 bits."""
 
 
 @pytest.mark.exhaustive
@@ -218,7 +220,13 @@ def test_the_safest_plan_does_not_replace_one_of_less_regret(tmp_path):
 def test_the_headline_compares_times_only_with_a_file_that_could_run(tmp_path, gpus, holds_state):
     # The 32.8B frozen weights take 61 GiB, and the activations overflow either GPU.
     text = f"model_name_or_path: Qwen/Qwen3-32B\n{LORA}cutoff_len: 8192\n"
-    found = diagnosed(tmp_path, text + "disable_gradient_checkpointing: true", gpus, "job.yaml")
+    found = diagnosed(
+        tmp_path,
+        text + "disable_gradient_checkpointing: true",
+        gpus,
+        "job.yaml",
+        overrides=NEW_ACCELERATE,
+    )
     assert found.current.violations
     assert found.recommended.slowdown
     assert (found.recommended.slowdown in found.verdict) == holds_state
@@ -240,9 +248,13 @@ def test_the_headline_compares_times_if_the_code_may_shrink_the_state(tmp_path):
 @pytest.mark.exhaustive
 def test_the_headline_names_a_remedy_that_keeps_gpus_and_training(tmp_path):
     text = f"model_name_or_path: Qwen/Qwen3-14B\n{LORA}cutoff_len: 3072\n"
-    found = diagnosed(tmp_path, text + "deepspeed: ds_z3_config.json", "RTX-3090:2", "job.yaml")
+    text += "deepspeed: ds_z3_config.json"
+    found = diagnosed(tmp_path, text, "RTX-3090:2", "job.yaml", overrides=NEW_ACCELERATE)
     assert found.recommended is None
     assert 'With the changes under "FSDP2 in Trainer" below, it fits.' in found.verdict
+
+    # In 32 bits, half of the 14.8B frozen weights take 27.5 GiB, so the remedy must offload.
+    assert "host memory per node" in diagnosed(tmp_path, text, "RTX-3090:2", "job.yaml").verdict
 
 
 @pytest.mark.exhaustive
