@@ -132,7 +132,8 @@ def _read_outcome(
     # The optimum of a continuous program is checked with its dual variables.
     is_checked = status is Status.OPTIMAL and not program.is_mixed_integer
     if reached_limit is not None and not is_checked:
-        status, stopped_by = Status.UNKNOWN, run.stopping()
+        status = Status.UNKNOWN
+        stopped_by = run.stopping()
 
     if status is Status.UNBOUNDED:
         # This status says only that the relaxation is unbounded, so the program may be infeasible.

@@ -129,7 +129,8 @@ def minima(options: LayerOptions, weights: FloatArray) -> FloatArray:
         terms = options.terms[options.buffers == buffers]
         for start in range(0, len(terms), chunk_rows):
             costs = terms[start : start + chunk_rows] @ weights.T
-            cheapest_so_far, cheapest_in_chunk = cheapest[buffers], costs.min(axis=0)
+            cheapest_so_far = cheapest[buffers]
+            cheapest_in_chunk = costs.min(axis=0)
             cheapest[buffers] = np.minimum(cheapest_so_far, cheapest_in_chunk)
     return cheapest
 

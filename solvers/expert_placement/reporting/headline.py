@@ -77,7 +77,8 @@ def _completed(
     if shortfall := shortfall_of(server):
         note, remark = "does not start", "The table assumes an engine that runs this plan."
         if shortfall.is_of_memory:
-            note, remark = "lacks memory", f"The table assumes enough memory. {memory_fix(view)}."
+            note = "lacks memory"
+            remark = f"The table assumes enough memory. {memory_fix(view)}."
         return replace(
             parts,
             decision=shortfall.verdict,

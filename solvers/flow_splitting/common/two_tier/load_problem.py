@@ -60,7 +60,8 @@ class LoadProblem:
         received = sum_by(self.target, self.amount, leaves)
         pair_rate = path_widths(self.source, self.target, self.up, self.down)
 
-        up_rate, down_rate = self.up.sum(axis=1), self.down.sum(axis=1)
+        up_rate = self.up.sum(axis=1)
+        down_rate = self.down.sum(axis=1)
         times = [
             sent / np.maximum(up_rate, _TINY),
             received / np.maximum(down_rate, _TINY),
