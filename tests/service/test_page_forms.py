@@ -122,7 +122,10 @@ def test_the_form_of_expert_placement_asks_for_the_requests(page):
     page.click(".core button:has-text('MoE expert placement')")
     fill(page, {"Spare slots": "0", "Requests": "4096", "Request length": "8192"})
     click(page, "Solve")
-    assert see(page, ".answer h2:has-text('The KV cache is too small')")
+
+    # The headline appears first, and the badges only with the full answer.
+    see(page, ".answer .badge")
+    assert "The KV cache is too small" in see(page, ".answer h2")
     assert page.locator(".answer .badge").all_inner_texts() == ["holds too few requests"]
 
 
