@@ -13,6 +13,7 @@ from planner.cli.main import main
 from planner.results import version
 
 ROOT = Path(__file__).parents[2]
+UPGRADE_GUIDE = ROOT / "docs/guides/upgrading.md"
 OF_FIRST_VERSION = ROOT / "tests/released/0b6399a/flow_splitting/template.json"
 
 
@@ -24,15 +25,14 @@ def test_the_source_the_package_and_the_changelog_name_one_version():
 
 def test_the_changelog_leads_to_the_upgrade_guide_and_says_what_to_do():
     """`planner verify` sends the users of other versions to the changelog."""
-    opening, newest, earlier = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")
+    _, release = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")
+    opening, _ = release.split("| if you have | what was wrong | do |")
     assert "(docs/guides/upgrading.md)" in opening
-    assert "| if you have | what was wrong | do |" in newest
-    assert "| if you have | from before | do |" in earlier
+    assert "| if you have | from before | do |" in UPGRADE_GUIDE.read_text("utf-8")
 
 
-def test_the_changelog_names_the_commit_of_each_earlier_release():
-    changelog = (ROOT / "CHANGELOG.md").read_text("utf-8")
-    named = re.findall(r"(\d+\.\d+\.\d+)(?: \(|, is the commit )[0-9a-f]{7,}", changelog)
+def test_the_upgrade_guide_names_the_commit_of_each_earlier_release():
+    named = re.findall(r"(\d+\.\d+\.\d+) \([0-9a-f]{7,}", UPGRADE_GUIDE.read_text("utf-8"))
     recorded = {folder.name for folder in (ROOT / "tests/released").glob("*.*.*")}
     assert recorded - set(named) <= {pl.__version__}
 
