@@ -65,9 +65,14 @@ nav:
   - Reference:
       - docs/reference/command_line.md
       - docs/reference/python_api.md
+      - docs/reference/http_api.md
+      - docs/reference/study_files.md
+      - docs/reference/results.md
       - docs/reference/clusters_and_jobs.md
       - docs/reference/models.md
       - docs/reference/file_formats.md
+      - docs/reference/exports.md
+      - docs/reference/training_files.md
       - docs/reference/error_codes.md
       - docs/reference/schema_versions.md
       - instances/README.md

@@ -44,12 +44,12 @@ class Figure(Objective):
 
 
 class Condition(Record):
-    """A property that two instances must share if their figures are to rank them."""
+    """A property that two instances must share if their main metric is to rank them."""
 
     name: str
     value: float
     reason: str
-    """Why the figure cannot rank instances that differ in it, as a sentence."""
+    """Why the main metric cannot rank instances that differ in it, as a sentence."""
 
 
 class Practice(Record):
@@ -86,9 +86,9 @@ class Performance(Record):
     figure: Figure
     """The main metric, by which practitioners compare plans; the objective if there is no other."""
     others: tuple[Figure, ...] = ()
-    """Further figures, the most useful first: per GPU, memory, the objective."""
+    """Further metrics, the most useful first: per GPU, memory, the objective."""
     plan: str
-    """The plan in a few words; for a problem without figures of its own, the decision."""
+    """The plan in a few words; for a problem without its own main metric, the decision."""
     conditions: tuple[Condition, ...] = ()
     """Two results are comparable by the main metric only if they agree in each of these."""
     baseline: Practice | None = None

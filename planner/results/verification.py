@@ -44,8 +44,8 @@ class Verification(Record):
     objective: Objective | None = None
     """The objective as recomputed."""
     figures: tuple[Figure, ...] = ()
-    """The plan's row of the answer's table, as recomputed; empty unless the problem has figures of
-    its own and the plan is feasible."""
+    """The plan's row of the answer's table, as recomputed; empty unless the problem has its own
+    main metric and the plan is feasible."""
     objective_before: Objective | None = None
     """The objective as recorded."""
     bound: float | None = None

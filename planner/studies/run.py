@@ -194,7 +194,7 @@ class StudyRun:
 
     @property
     def conclusion(self) -> Conclusion | None:
-        """The table in words, for `show.value` or the figure; `None` if neither is comparable."""
+        """The table in words, for `show.value` or the main metric; `None` if neither compares."""
         return self.answer.conclusion
 
     @property
@@ -204,7 +204,7 @@ class StudyRun:
 
     @property
     def performances(self) -> Performances:
-        """The figure, the short plan and the comparison with current practice, by case number."""
+        """The main metric, short plan and comparison with current practice, by case number."""
         # The *figure* is the metric by which practitioners compare plans for this problem.
         return self.table.performances
 
@@ -252,7 +252,7 @@ class StudyRun:
         return self.table.objectives
 
     def series(self, name: str | None = None) -> Series:
-        """Return the objective, or a metric, a figure or a numeric axis by name.
+        """Return the objective, or the main metric, any other metric or a numeric axis by name.
 
         `figure` is what the problem's field compares, `baseline` its value under current practice,
         and `gain` their ratio; the last two run the baselines of all cases, unless they are stored.

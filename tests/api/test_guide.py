@@ -81,5 +81,9 @@ def test_the_examples_of_the_python_guide_run() -> None:
     """Its examples assert their own results."""
     page = (DOCS / "guides/python.md").read_text(encoding="utf-8")
     exec("\n".join(re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)), {})
+
+
+def test_the_reference_lists_each_problem_whose_table_can_be_edited() -> None:
+    page = (DOCS / "reference/results.md").read_text(encoding="utf-8")
     listed = set(re.findall(r"^\| `(\w+)` \|", page.partition("columns that are read")[2], re.M))
     assert listed == {problem.name for problem in pl.problems() if problem.from_table}

@@ -30,6 +30,4 @@ def test_the_reference_lists_every_option_of_the_help(planner, name: str) -> Non
 
 def test_every_exit_code_is_documented() -> None:
     for code in Exit:
-        assert f"\n| {int(code)} | " in (DOCS / "guides/reading_results.md").read_text(
-            encoding="utf-8"
-        )
+        assert f"\n| {int(code)} | " in PAGE
