@@ -295,7 +295,7 @@ def _error_of_run(
     """Return why measurement `index` cannot be a run of this instance; `None` if it can."""
     if cause := _launch_violation(evaluation):
         message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"
-        fix = "Add the run to the instance on which it was made, and change that with --set."
+        fix = "Add the run to the instance on which it was made, and then override its fields."
         return issue("measurement-mismatch", ("measurements", index), message, fix)
 
     if objection := _impossible_time(view, evaluation, step_time):

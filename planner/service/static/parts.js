@@ -14,9 +14,27 @@ export function duration(seconds) {
   return seconds < 6000 ? `${Math.round(seconds / 60)} min` : `${figure(seconds / 3600, 2)} h`;
 }
 
-/** Return a message of the planner, with what it has in backticks set as code. */
+// The value of a command-line option: a shell word, without the punctuation that follows it.
+const SHELL_WORD = "'[^']*'|[^\\s'`]*[^\\s'`.,;]";
+const OPTION = new RegExp(`--(set|option|method) (${SHELL_WORD})`, "g");
+const CODE_SPAN = new RegExp(`(\`[^\`]*\`|--(?:set|option) (?:${SHELL_WORD}))`);
+
+/** Return code. Options such as `--set a=1` become `a = 1`, as the page shows its own changes. */
+export function code(text) {
+  // A whole command is for the terminal, and `--method` alone may be a flag of the user's script.
+  const isOnlyOptions = /--(set|option) /.test(text) && !text.replace(OPTION, "").trim();
+  if (!isOnlyOptions) return html`<code>${text}</code>`;
+
+  const settings = [...text.matchAll(OPTION)].map(([, flag, word]) => {
+    const setting = word.replaceAll("'", "");
+    return spaced(flag === "method" ? `method=${setting}` : setting);
+  });
+  return html`<code>${settings.join(", ")}</code>`;
+}
+
+/** Return a message of the planner, with its options and what it has in backticks set as code. */
 export const words = (text = "") =>
-  text.split(/`([^`]*)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+  text.split(CODE_SPAN).map((part, at) => (at % 2 ? code(part.replaceAll("`", "")) : part));
 
 /** Return a headline with its `lead`, or else its first sentence, set apart from the remarks. */
 export function headline(text, lead) {

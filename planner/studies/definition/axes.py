@@ -164,7 +164,7 @@ def _level(document: Document, place: Path, label: str, fields: Any) -> Level:
         path, unparsed = parse_path(text)
         # The whole key must be a path, and all cases of a study must be of the same problem.
         if unparsed or not path or path == ("problem",):
-            fix = "Name a field as `--set` does, for example `topology.link_rate`."
+            fix = "Name a field by its path, for example `topology.link_rate`."
             raise document.error(
                 "axis-form", place, f"{quote(text)} is not a field that can be varied", fix
             )
