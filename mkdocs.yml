@@ -75,6 +75,7 @@ nav:
       - docs/reference/training_files.md
       - docs/reference/error_codes.md
       - docs/reference/schema_versions.md
+      - docs/reference/instance_hooks.md
       - instances/README.md
       - Fields by problem:
           - entanglement_scheduling: docs/reference/problems/entanglement_scheduling.md

@@ -1,4 +1,4 @@
-"""The architecture page names functions, hooks and folders that exist."""
+"""The pages on the architecture name functions, hooks and folders that exist."""
 
 import ast
 import re
@@ -8,14 +8,15 @@ from pages import ROOT
 from planner.models.base.instance import Instance
 
 PAGE = (ROOT / "docs/development/architecture.md").read_text("utf-8")
+HOOKS_PAGE = (ROOT / "docs/reference/instance_hooks.md").read_text("utf-8")
 
 
-def section(title):
-    return PAGE.split(f"\n## {title}\n")[1].split("\n## ")[0]
+def section(title, page=PAGE):
+    return page.split(f"\n## {title}\n")[1].split("\n## ")[0]
 
 
-def names_in_first_column(title):
-    cells = re.findall(r"(?m)^\| (.*?) \|", section(title))
+def names_in_first_column(title, page=PAGE):
+    cells = re.findall(r"(?m)^\| (.*?) \|", section(title, page))
     return re.findall(r"`(.*?)`", " ".join(cells))
 
 
@@ -35,6 +36,6 @@ def test_each_part_of_the_map_is_a_folder():
 
 
 def test_each_hook_is_a_member_of_instance():
-    hooks = names_in_first_column("Solving and answering")
+    hooks = names_in_first_column("Hooks", HOOKS_PAGE)
     assert hooks
     assert set(hooks) <= set(vars(Instance))
