@@ -87,8 +87,7 @@ def trouble_of(error: Exception) -> Trouble:
     # The request asks for something unsupported, or a result fails verification. These errors have
     # cause and fix in one text.
     if isinstance(error, CapabilityError | AuditError):
-        detail, fix = _cause_and_fix(str(error))
-        return Refusal(422, "not-possible", detail, fix).trouble
+        return Refusal(422, "not-possible", str(error).rstrip("."), fix="").trouble
 
     # Only its message tells a worker that exceeded `--max-memory` from a real lack of memory.
     is_over_memory_limit = isinstance(error, MemoryError) and str(error) == limit_message()
@@ -105,12 +104,3 @@ def trouble_of(error: Exception) -> Trouble:
         detail = "the planner failed"
     fix = f"The server's log has more under {log_id}."
     return Refusal(500, "server-error", detail, fix).trouble
-
-
-def _cause_and_fix(message: str) -> tuple[str, str]:
-    """Split "it fails. Do this" or "it fails; do this" into "it fails" and "Do this."."""
-    separator = ". " if ". " in message else "; "
-    cause, _, fix = message.partition(separator)
-    if fix:
-        fix = f"{fix[0].upper()}{fix[1:].rstrip('.')}."
-    return cause.rstrip("."), fix

@@ -39,6 +39,7 @@ def test_a_non_training_job_has_no_summary_and_refuses_gpu_variants(client):
     assert client.get(f"{job}/summary").json() is None
     answer = client.post(f"{job}/variant", json={"gpus": "H100:1", "batch": 1})
     assert refused(answer) == (422, "not-possible")
+    assert answer.json()["detail"].endswith("on usual nodes. Send `changes` instead")
 
 
 def test_the_trl_export_does_not_use_the_upload_folder_as_the_model_path(client):
