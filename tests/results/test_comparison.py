@@ -110,6 +110,7 @@ def test_two_baselines_are_listed_and_explain_has_the_others(trained):
         (0.96, {"is_tie": True}, "no measurable difference from the rival"),
         (0.995, {"is_tie": True}, "no measurable difference from the rival"),
         (1 / 1.02, {"is_advised": True}, "the plan is only 2 % faster"),
+        (1 / 1.0005, {"is_advised": True}, "the plan is under 0.1 % faster"),
         (1.02, {"is_advised": True}, "the plan is 2 % slower"),
         (1.0, {"is_advised": True, "is_tie": True}, "the plan is no better"),
     ],
