@@ -228,7 +228,7 @@ def table(studied: Studied, asked: Asked, max_rows: int) -> Table:
     sheet = asked.sheet(study_run).for_people()
     head, rows, note = sheet.text(max_rows)
     table = Table(
-        title=sheet.title,
+        title=sheet.full_title,
         head=head,
         rows=rows,
         note=note,

@@ -7,6 +7,7 @@ that a study of many cases reports each kind once.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import counted
@@ -28,6 +29,19 @@ WARNINGS = {
 
 MAX_LISTED_CASES = 5
 """The maximum number of cases that a warning lists by their numbers."""
+
+
+class CaseWarning(NamedTuple):
+    """A warning that stands for some cases."""
+
+    cases: str
+    """For example `2 of 9 cases (3, 7), for example case 7`."""
+    warning: PlanWarning
+
+    @property
+    def with_cases(self) -> PlanWarning:
+        """The warning, with the cases at the start of its message."""
+        return self.warning.model_copy(update={"message": f"{self.cases}: {self.warning.message}"})
 
 
 def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> list[Row | None]:
@@ -108,7 +122,7 @@ def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
     return list(warning_by_field.values())
 
 
-def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
+def warnings(table: CaseTable, chosen: int | None) -> Iterator[CaseWarning]:
     """Yield the warnings about the plans of a study, merged by their code.
 
     After a warning of outdated results come those of the case that the study has `chosen`, if any.
@@ -117,10 +131,11 @@ def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
     changed = [entry.number for entry in table if entry.is_outdated and not entry.is_unconfirmed]
     if changed:
         message = (
-            f"{_cases(changed, len(table))}: shown as stored, but the built-in data or "
-            f"defaults behind the `instance` have changed since. {table.run_again}."
+            "shown as stored, but the built-in data or defaults behind the `instance` have "
+            f"changed since. {table.run_again}."
         )
-        yield PlanWarning(code="figures-changed", field="instance", message=message)
+        warning = PlanWarning(code="figures-changed", field="instance", message=message)
+        yield CaseWarning(_cases(changed, len(table)), warning)
 
     cases_by_code: dict[str, set[int]] = {}
     for entry in sorted(table, key=_cost, reverse=True):  # The worst case's codes come first.
@@ -135,14 +150,14 @@ def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
             subject = "The chosen case"
             if other_cases:
                 subject += f", and similarly {counted(len(other_cases), 'other')}"
-            yield warning.model_copy(update={"message": f"{subject}: {warning.message}"})
+            yield CaseWarning(subject, warning)
 
     for code, cases in cases_by_code.items():
         yield _merged_warning(table, code, sorted(cases))
 
 
-def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> PlanWarning:
-    """Return one warning for several cases: `2 of 9 cases (3, 7), for example case 7: ...`."""
+def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> CaseWarning:
+    """Return one warning for several cases, with the message of the worst."""
 
     def warning_of(case: int) -> PlanWarning:
         return next(warning for warning in table[case].warnings if warning.code == code)
@@ -154,10 +169,10 @@ def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> PlanWa
         subject += f", for example case {worst_case}"
 
     example = _with_user_field_names(table, worst_case, example)
-    message = f"{subject}: {example.message}"
     if code == OUTDATED:
-        message += f" The table shows the recorded values. {table.run_again}."
-    return PlanWarning(code=code, field=example.field, message=message)
+        message = f"{example.message} The table shows the recorded values. {table.run_again}."
+        example = example.model_copy(update={"message": message})
+    return CaseWarning(subject, example)
 
 
 def _with_user_field_names(table: CaseTable, case: int, warning: PlanWarning) -> PlanWarning:

@@ -118,15 +118,17 @@ def pivot_sheet(
     lone_cases = [
         seeds[0].number for seeds in grouped(table, cell_axes).values() if len(seeds) == 1
     ]
+    remarks = []
     if baseline is not None and any(baseline.values[case] is not None for case in lone_cases):
-        title += f"; in brackets: {baseline.label}"
-    if set(further_axes) & set(seed_axes):
-        title += "; mean over seeds"
+        remarks.append(f"in brackets: {baseline.label}")
     if any(cell.has_range for cell in all_cells):
-        title += " (5th to 95th percentile)"
+        remarks.append("mean over seeds (5th to 95th percentile)")
+    elif set(further_axes) & set(seed_axes):
+        remarks.append("mean over seeds")
     if marks_unproved:
-        title += f"; * {UNPROVED}"
-    return Sheet(title + method_changes(table), columns, rows=range(len(cases_by_row)))
+        remarks.append(f"* {UNPROVED}")
+    remarks += method_changes(table)
+    return Sheet(title, columns, rows=range(len(cases_by_row)), remarks=remarks)
 
 
 def _heading(table: CaseTable, axis: str, axis_value: str) -> str:

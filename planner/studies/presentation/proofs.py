@@ -35,15 +35,15 @@ def is_proved(entry: Entry) -> bool:
     return entry.status == "optimal" and proof(entry) == VERIFIED
 
 
-def method_changes(table: CaseTable) -> str:
+def method_changes(table: CaseTable) -> list[str]:
     """Return a clause for a title if a jump between cases may come from a change of method."""
     automatic = [entry for entry in table if entry.is_feasible and entry.labels["method"] == "auto"]
     methods = dict.fromkeys(entry.row.method for entry in automatic if entry.row)
 
     # An optimal value does not depend on the method that found it.
     if len(methods) < 2 or all(entry.status == "optimal" for entry in automatic):
-        return ""
-    return f"; auto picked {' and '.join(methods)}"
+        return []
+    return [f"auto picked {' and '.join(methods)}"]
 
 
 def proof_summary(table: CaseTable) -> str:

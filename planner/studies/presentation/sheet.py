@@ -96,6 +96,13 @@ class Sheet:
     """Rows that stay when the table is cut short."""
     pending_rows: Sequence[int] = ()
     """Rows whose gain is blank because their baselines had not run when the table was made."""
+    remarks: Sequence[str] = ()
+    """Clauses that qualify the title, such as `mean over seeds`."""
+
+    @property
+    def full_title(self) -> str:
+        """The title with its remarks."""
+        return "; ".join([self.title, *self.remarks])
 
     def for_people(self) -> "Sheet":
         """Return the table as it is displayed."""

@@ -289,7 +289,9 @@ def test_a_failure_that_beats_the_optimum_is_explained(score, is_explained):
 def test_a_pivot_promises_the_baseline_only_if_a_cell_has_it(seeds):
     answer = answer_of({"racks": [2, 3]}, [row_of(500, usual=400)] * 2 * seeds, seeds=seeds)
     sheet = answer.pivot("racks", None).for_people()
-    assert ("in brackets: habit" in sheet.title) == ("(400)" in str(sheet.text())) == (seeds == 1)
+    assert (
+        ("in brackets: habit" in sheet.full_title) == ("(400)" in str(sheet.text())) == (seeds == 1)
+    )
 
 
 def test_a_pivot_marks_the_cases_that_the_plot_calls_not_proved_optimal():
@@ -297,11 +299,11 @@ def test_a_pivot_marks_the_cases_that_the_plot_calls_not_proved_optimal():
     answer = sweep(*rows)
     sheet = answer.pivot("racks", None)
     assert cells(sheet, "score") == ["500", "400", "300*"]
-    assert sheet.for_people().title.endswith("; * not proved optimal")
+    assert sheet.for_people().full_title.endswith("; * not proved optimal")
     assert "1 not proved optimal" in caveats(answer.table)
 
     for unmarked in (rows[:2], [rows[2], rows[2]]):
-        assert "*" not in sweep(*unmarked).pivot("racks", None).title
+        assert "*" not in sweep(*unmarked).pivot("racks", None).full_title
 
 
 def test_a_missed_requirement_counts_whichever_seed_has_it():
@@ -345,7 +347,7 @@ def test_means_of_many_draws_get_no_range(spread, cell):
     rows = [row_of(score, metrics={"score": score} | spread) for score in (100, 300, 500, 500)]
     sheet = answer_of({"racks": [2, 3]}, rows, seeds=2).sheet()
     assert cells(sheet, "score") == [cell, "500"]
-    assert ("percentile" in sheet.for_people().title) == (not spread)
+    assert ("percentile" in sheet.for_people().full_title) == (not spread)
 
 
 def test_the_baseline_is_the_value_behind_the_gain():

@@ -99,10 +99,12 @@ def test_a_pivot_is_sorted_by_its_rows(path):
 
 def test_a_pivot_says_when_auto_selected_different_methods(write):
     run = pl.study(write([1, 2], methods="auto")).run(1)
-    assert "picked" not in views.pivot(run.table, None, None, None).title
+    assert "picked" not in views.pivot(run.table, None, None, None).full_title
     rows = [run.rows[0], replace(run.rows[1], method="first", status="feasible")]
     mixed = type(run)(run.study, rows, Store(None), [None], None)
-    assert views.pivot(mixed.table, None, None, None).title.endswith(f"{rows[0].method} and first")
+    assert views.pivot(mixed.table, None, None, None).full_title.endswith(
+        f"{rows[0].method} and first"
+    )
 
 
 def test_a_narrow_terminal_keeps_the_verdict_and_the_proof(write, monkeypatch):

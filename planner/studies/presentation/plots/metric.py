@@ -142,4 +142,4 @@ def caveats(table: CaseTable) -> str:
 
     # `method_changes` adds a clause if `auto` picked different methods for different cases.
     summary = ", ".join(f"{count:,} {kind}" for kind, count in counts.items())
-    return f"; among {counted(len(table), 'case')}: {summary}{method_changes(table)}"
+    return "; ".join([f"; among {counted(len(table), 'case')}: {summary}", *method_changes(table)])
