@@ -15,6 +15,8 @@ ZERO = "data parallel (ZeRO)"
 """Parameters are replicated, their gradients or optimizer states are sharded."""
 FSDP = "FSDP"
 TENSOR_PARALLEL = "tensor parallel"
+COLUMN_PARALLEL = "tensor parallel (column)"
+ROW_PARALLEL = "tensor parallel (row)"
 
 
 def batch_letters(view: View) -> dict[Node, str]:
@@ -52,8 +54,7 @@ def strategy(sharding: Sharding, node: Node, batch_letter: str, dimension: int) 
         # An axis of both operands and of the output selects among independent matrices.
         if all(letter in letters for letters in node.form.letters):
             return "expert parallel"
-        direction = "column" if letter in node.output.letters else "row"
-        return f"{TENSOR_PARALLEL} ({direction})"
+        return COLUMN_PARALLEL if letter in node.output.letters else ROW_PARALLEL
 
     # It is another axis than the batch. Its meaning is known only in the generated models.
     if letter != batch_letter:

@@ -323,8 +323,8 @@ def _broken_table(cables: Cables) -> Issue | None:
     try:
         _ = cables.routes  # Computing the routes follows the tables.
     except CapabilityError as error:
-        message, _, fix = str(error).rpartition(". ")  # The last sentence is the fix.
-        fix += " `routing: adaptive` needs no tables."
+        message = str(error).removesuffix(".")
+        fix = "`routing: adaptive` needs no tables."
         loc = ("topology", "forwarding")
         return Issue(code="placement-no-path", loc=loc, message=message, fix=fix)
     return None

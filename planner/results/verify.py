@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from planner.catalog import get
-from planner.models.base.errors import AuditError, InputError
+from planner.models.base.errors import AuditError, Finding, InputError
 from planner.models.base.evaluation import PlanWarning, Violation
 from planner.models.base.performance import Figure
 from planner.results import run_warnings
@@ -234,7 +234,13 @@ def _as_violations(error: InputError, part: str) -> list[Violation]:
         Violation(
             code=finding.code,
             constraint=f"{part}.{finding.path}" if finding.path else part,
-            where=f"{finding.message}. {finding.fix}",
+            where=_described(finding),
         )
         for finding in error.findings
     ]
+
+
+def _described(finding: Finding) -> str:
+    if finding.code == "sidecar-missing":  # Its fix is meant for the author of an instance.
+        return finding.message
+    return f"{finding.message}. {finding.fix}"

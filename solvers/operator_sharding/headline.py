@@ -16,8 +16,10 @@ from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.step import Sharding
 from planner.models.operator_sharding.strategy import (
+    COLUMN_PARALLEL,
     DATA_PARALLEL,
     FSDP,
+    ROW_PARALLEL,
     TENSOR_PARALLEL,
     ZERO,
     batch_letters,
@@ -38,6 +40,8 @@ _NAMES = {
     DATA_PARALLEL: "DP",
     ZERO: "ZeRO DP",
     TENSOR_PARALLEL: "TP",
+    COLUMN_PARALLEL: "TP",
+    ROW_PARALLEL: "TP",
     "expert parallel": "expert parallelism",
     "sequence parallel": "sequence parallelism",
     "replicated": "replication",
@@ -119,8 +123,6 @@ def _prevailing_strategy(sharding: Sharding, dimension: int) -> str:
     # A node is an operator. Its axes have letters, as in einsum, and one of them is the batch.
     for node, batch_letter in batch_letters(view).items():
         words = strategy(sharding, node, batch_letter, dimension)
-        # Column and row parallelism both count as TP.
-        words = words.removesuffix(" (column)").removesuffix(" (row)")
 
         # In a graph without parameters, operators are weighted by their outputs instead.
         size = node.output.size

@@ -168,10 +168,8 @@ def _result_to_run(diagnosis: Findings) -> Result:
 
 def _job_lines(diagnosis: Findings) -> list[str]:
     """Return the model, the GPUs and the batch of the file."""
-    lines = list(words.head_lines(training_instance(_bare_prediction(diagnosis))))
-    if diagnosis.is_fp16:  # The instance has bf16 instead, which costs the same.
-        return [line.replace(", bf16", ", fp16") for line in lines]
-    return lines
+    instance = training_instance(_bare_prediction(diagnosis))
+    return list(words.head_lines(instance, is_fp16=diagnosis.is_fp16))
 
 
 def _duration_and_cost(diagnosis: Findings) -> list[KeyMetric]:

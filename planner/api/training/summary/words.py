@@ -98,8 +98,10 @@ def method_words(view: View) -> str:
     return {"nf4": "QLoRA", "int8": "8-bit LoRA", "bf16": "LoRA"}[view.training.frozen_precision]
 
 
-def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -> Iterator[str]:
-    """Yield the model, the GPUs and the job; the precision is that of the GPUs in `step`."""
+def head_lines(
+    instance: HeterogeneousTraining, step: Iteration | None = None, *, is_fp16: bool = False
+) -> Iterator[str]:
+    """Yield the model, the GPUs and the job; it is in fp16 if `is_fp16` or `step`'s GPUs say so."""
     view = instance.view
     model = view.transformer
     training = view.training
@@ -109,7 +111,8 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
         size += f", {short_count(model.active_parameters)} active"
     yield f"{model_words(instance)} ({size}) on {gpu_words(instance)}"
 
-    precision = "fp16" if trains_in_fp16(view, step) else training.precision
+    replaces_bf16 = is_fp16 and training.precision == "bf16"
+    precision = "fp16" if replaces_bf16 or trains_in_fp16(view, step) else training.precision
     framework = FRAMEWORK_NAMES.get(training.effective_framework, training.effective_framework)
     yield f"{_batch_words(view)}, {precision}, {framework}"
 
