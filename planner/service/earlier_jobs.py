@@ -64,4 +64,4 @@ def judged_study(studied: Studied) -> dict[str, Any]:
     run = studied.results()
     if not run.rows:
         return {}
-    return {"outdated": any(entry.is_unconfirmed for entry in run), "headline": run.headline}
+    return {"outdated": any(entry.is_outdated for entry in run), "headline": run.headline}

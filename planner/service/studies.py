@@ -320,9 +320,10 @@ def case(studied: Studied, number: int) -> Adopted | None:
         seed=row.seed,
         options=options,
     )
+    warnings = study_run.table.result_of(number).warnings  # The row also has those of the study.
     return Adopted(
         name=result.instance.name,
         body=request,
-        row=replace(row, document=pack(result)),
+        row=replace(row, document=pack(result), warnings=warnings),
         headline=result.headline,
     )

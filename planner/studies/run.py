@@ -5,7 +5,6 @@ and metrics; its whole result stays in the store until it is asked for. Tables a
 computed in `planner.studies.presentation`, to which most members of `StudyRun` delegate.
 """
 
-import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -15,7 +14,6 @@ from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.evaluation import Objective, PlanWarning
 from planner.results.outdated import as_judged_today
 from planner.results.result import Result
-from planner.results.writing.commands import path_argument
 from planner.results.writing.notebook import as_html
 from planner.results.writing.text import as_text
 from planner.studies.definition.cases import Base, Variant
@@ -73,20 +71,10 @@ class _SolvedInstance(NamedTuple):
     variant: Variant
     changing_scheme: str | None
     """The case's method if it changes the instance before solving it, as some baselines do."""
-    outdated_row: str | None
+    lone_row: str | None
     """The key of the row, if catalog data or formulas have changed since it was stored."""
     lacks_limits: bool
     """Whether the row was solved without the limits that the study now passes to the solver."""
-
-
-def _run_command(study: "Study", store: Store) -> str | None:
-    """Return the command that runs a study on this store; `None` if the study has no file."""
-    if study.path is None:
-        return None
-    words = ["planner", "study", "run", path_argument(study.path)]
-    if store.path != study._store(None).path:
-        words += ["--store", str(store.path)]
-    return shlex.join(words)
 
 
 class StudyRun:
@@ -99,18 +87,15 @@ class StudyRun:
         store: Store,
         bases: Sequence[Base],
         tally: Tally | None,
-        outdated: Collection[int] = (),
         unlimited: Collection[int] = (),
     ) -> None:
         # `rows` has `None` for a case that has not run. `bases` are the instances that are varied.
-        # The `outdated` cases were solved with older catalog data or formulas, and the
-        # `unlimited` ones without the limits that the study now passes to the solver.
-        outdated = {*outdated, *(case for case, row in enumerate(rows) if row and row.is_outdated)}
+        # The `unlimited` cases were solved without the limits that are now passed to the solver.
         solved_instances = [
             _SolvedInstance(
                 variant=case.variant,
                 changing_scheme=study._changing_scheme(case),
-                outdated_row=row.id if row and case.number in outdated else None,
+                lone_row=row.id if row and not row.shares_bounds else None,
                 lacks_limits=case.number in unlimited,
             )
             for case, row in zip(study.cases, rows, strict=True)
@@ -129,7 +114,6 @@ class StudyRun:
                 row=row,
                 variant=case.variant,
                 _shortfalls=study.problem.shortfalls,
-                is_outdated=case.number in outdated,
                 lacks_limits=case.number in unlimited,
                 _store=store,
                 _base=bases[case.variant.base],
@@ -146,7 +130,7 @@ class StudyRun:
             self._entries,
             result_of=self._result_of,
             source=performances,
-            run_command=_run_command(study, store),
+            run_again=study._run_again(store),
         )
         self.answer = Answer(self.table)
         self.axes: list[str] = self.table.axes

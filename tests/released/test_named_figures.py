@@ -126,10 +126,11 @@ def test_a_finished_study_keeps_its_values_after_the_catalog_changes(is_old, upg
     else:
         pl.study(OLD / "machines.yaml").run(1, store=store)
     before = pl.study(OLD / "machines.yaml").results(store)
-    assert is_old or not any(case.is_outdated for case in before)
+    assert "figures-changed" not in {warning.code for warning in before.warnings}
     upgrade()
     after = pl.study(OLD / "machines.yaml").results(store)
     assert after.statuses == {"optimal": 2}
     assert after.series().values == before.series().values
     assert after.warnings[0].code == ("result-outdated" if is_old else "figures-changed")
-    assert all(case.is_outdated and pl.verify(case.result()).ok != is_old for case in after)
+    assert after.to_frame()["warnings"].str.startswith(after.warnings[0].code).all()
+    assert all(case.is_outdated == is_old != pl.verify(case.result()).ok for case in after)

@@ -13,19 +13,10 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import counted
 from planner.results.assessment import relative_gap
 from planner.results.field_names import names_in
-from planner.results.outdated_words import OUTDATED
 from planner.results.run_warnings import input_warnings
 from planner.studies.presentation.entries import INPUT_WARNING_CODES, Entry
 from planner.studies.presentation.table import CaseTable
 from planner.studies.storage.rows import Row
-
-WARNINGS = {
-    "figures-changed": (
-        "Some cases were solved with catalog data or defaults that have since changed.",
-        "a corrected data sheet of a GPU",
-        "Run the study again.",
-    ),
-}
 
 MAX_LISTED_CASES = 5
 """The maximum number of cases that a warning lists by their numbers."""
@@ -99,7 +90,7 @@ def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
     """Return the warnings that concern the input and not a plan, one per field.
 
     An example is that `cluster.pools[0].nodes: 6` has no effect beside `cluster.nodes: 3`. Stored
-    warnings may be incomplete or outdated, so they are derived again from the instances.
+    warnings may be incomplete or no longer apply, so they are derived again from the instances.
     """
     case_by_field = {}
     for entry in table:
@@ -125,18 +116,9 @@ def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
 def warnings(table: CaseTable, chosen: int | None) -> Iterator[CaseWarning]:
     """Yield the warnings about the plans of a study, merged by their code.
 
-    After a warning of outdated results come those of the case that the study has `chosen`, if any.
-    Each other code is reported once, with the message of the case whose objective is worst.
+    First come those of the case that the study has `chosen`, if any. Each other code is reported
+    once, with the message of the case whose objective is worst.
     """
-    changed = [entry.number for entry in table if entry.is_outdated and not entry.is_unconfirmed]
-    if changed:
-        message = (
-            "shown as stored, but the built-in data or defaults behind the `instance` have "
-            f"changed since. {table.run_again}."
-        )
-        warning = PlanWarning(code="figures-changed", field="instance", message=message)
-        yield CaseWarning(_cases(changed, len(table)), warning)
-
     cases_by_code: dict[str, set[int]] = {}
     for entry in sorted(table, key=_cost, reverse=True):  # The worst case's codes come first.
         for warning in entry.warnings:
@@ -168,11 +150,7 @@ def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> CaseWa
     if any(warning_of(case) != example for case in cases):
         subject += f", for example case {worst_case}"
 
-    example = _with_user_field_names(table, worst_case, example)
-    if code == OUTDATED:
-        message = f"{example.message} The table shows the recorded values. {table.run_again}."
-        example = example.model_copy(update={"message": message})
-    return CaseWarning(subject, example)
+    return CaseWarning(subject, _with_user_field_names(table, worst_case, example))
 
 
 def _with_user_field_names(table: CaseTable, case: int, warning: PlanWarning) -> PlanWarning:

@@ -135,7 +135,4 @@ def _performance_columns(table: CaseTable) -> list[Column]:
 
 
 def _warning_codes(entry: Entry) -> str | None:
-    codes = [warning.code for warning in entry.warnings]
-    if entry.is_outdated and not entry.is_unconfirmed:  # The latter has its own warning.
-        codes.insert(0, "figures-changed")
-    return " ".join(dict.fromkeys(codes)) or None
+    return " ".join(dict.fromkeys(warning.code for warning in entry.warnings)) or None

@@ -70,7 +70,7 @@ class Decision:
         self.outdated = {
             choice
             for choice, members in self.choices.members.items()
-            if any(entry.is_unconfirmed for entry in members)
+            if any(entry.is_outdated for entry in members)
         }
         """The choices with a case whose recorded values today's formulas do not confirm."""
         self._decide([choice for choice in self.choices.members if self._is_known(choice)])

@@ -28,13 +28,11 @@ class Entry:
     variant: Variant = field(repr=False)
     _shortfalls: Mapping[str, str] = field(repr=False)
     """By the code of a warning, the words for the requirement that the plan then misses."""
-    is_outdated: bool = False
-    """Whether it was solved with catalog data or formulas that have changed since."""
     lacks_limits: bool = False
     """Whether it was solved without the limits of `choose` that are now passed to the solver."""
 
     @property
-    def is_unconfirmed(self) -> bool:
+    def is_outdated(self) -> bool:
         """Whether an earlier release recorded values that today's formulas do not confirm."""
         return self.row is not None and self.row.is_outdated
 
@@ -84,7 +82,7 @@ class Entry:
     @property
     def current_status(self) -> str:
         """The `status`, or `outdated` if today's formulas do not confirm it."""
-        return "outdated" if self.is_unconfirmed else self.status
+        return "outdated" if self.is_outdated else self.status
 
     @property
     def is_feasible(self) -> bool:
@@ -97,7 +95,7 @@ class Entry:
     def status_words(self) -> str:
         """The status as people read it."""
         words = "no plan" if self.status == "infeasible" else self.status.replace("_", " ")
-        return f"{words}, outdated" if self.is_unconfirmed else words
+        return f"{words}, outdated" if self.is_outdated else words
 
 
 def grouped(entries: Iterable[Entry], axes: Sequence[str]) -> dict[tuple[str, ...], list[Entry]]:

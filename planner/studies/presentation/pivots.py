@@ -27,7 +27,7 @@ from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.proofs import UNPROVED, method_changes
 from planner.studies.presentation.qualifications import qualifications
 from planner.studies.presentation.series import Series
-from planner.studies.presentation.sheet import WARNED, Column, Sheet
+from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
 
 
@@ -187,8 +187,4 @@ def _cell(
     running_caveat = table.running_caveat(cases) if series.name == RUNNING else ""
     if caveat := running_caveat or table.caveat_of_seeds(cases):
         text += f", {caveat}"
-    if any(entry.is_unconfirmed for entry in usable):
-        text += ", outdated"
-    if any(entry.number in table.marked for entry in usable):
-        text += f" {WARNED}"
-    return _Cell(value, text, has_range)
+    return _Cell(value, table.with_marks(text, cases), has_range)

@@ -63,13 +63,11 @@ class CaseTable:
         entries: Sequence[Entry],
         result_of: Callable[[int], Result],
         source: PerformanceSource,
-        run_command: str | None = None,
+        run_again: str = "Run the study again",
     ) -> None:
         self.study = study
-        self.run_again = "Run the study again"
-        """The sentence that says how to replace outdated rows, without its full stop."""
-        if run_command:
-            self.run_again += f" with `{run_command}`"
+        self.run_again = run_again
+        """The sentence that says how to replace stored rows, without its full stop."""
         self.entries = entries
         self.result_of = result_of
         self._source = source
@@ -128,6 +126,14 @@ class CaseTable:
         stated = list(filter(None, caveats))
         subject = stated[0] if len(set(stated)) == 1 else "shortfalls"
         return f"{subject} in {len(stated):,} of {len(cases):,} runs"
+
+    def with_marks(self, text: str, cases: Sequence[int]) -> str:
+        """Return the text of a cell, marked if one of its cases is outdated or has a warning."""
+        if any(self[case].is_outdated for case in cases):
+            text = ", ".join(filter(None, [text, "outdated"]))
+        if not self.marked.isdisjoint(cases):
+            text += f" {WARNED}"
+        return text.strip()
 
     def running_caveat(self, cases: Sequence[int]) -> str:
         """Return how the intact system's plan misses a requirement after some failures."""
@@ -375,7 +381,7 @@ class CaseTable:
         """Return whether a name is that of an item which the cases so far cannot rule out."""
         _, item = split_item(name, self.measures)
         knows_all_items = self.is_complete and any(entry.is_feasible for entry in self)
-        is_recorded_earlier = any(entry.is_unconfirmed for entry in self)
+        is_recorded_earlier = any(entry.is_outdated for entry in self)
         return bool(item) and (is_recorded_earlier or not knows_all_items)
 
     def compared_series(self, name: str | None = None) -> Series:

@@ -37,13 +37,9 @@ class StoredPerformances:
     def compared(self, cases: Sequence[int]) -> dict[int, Performance | None]:
         """Run the baselines of those cases whose plan is stored; `None` where they fail."""
         rows = {case: row for case in cases if (row := self.rows[case])}
-        # Today's baselines cannot be compared with the recorded values of an outdated row.
-        by_id: dict[str, Performance | None] = {
-            row.id: None for row in rows.values() if row.is_outdated
-        }
-        pending = [(self.cases[case], row) for case, row in rows.items() if not row.is_outdated]
+        pending = [(self.cases[case], row) for case, row in rows.items()]
         with self._counted_in_run() as report:
-            by_id |= self.baselines.compare(pending, report)
+            by_id = self.baselines.compare(pending, report)
         return {case: by_id[row.id] for case, row in rows.items() if row.id in by_id}
 
     @contextmanager

@@ -19,7 +19,7 @@ from pydantic_core import PydanticCustomError, to_json
 from planner.models.base.errors import InputError
 from planner.results.version import build
 from planner.studies.definition.cases import Base, Case
-from planner.studies.storage.earlier_rows import with_earlier_rows_verified
+from planner.studies.storage.earlier_rows import with_changed_figures, with_earlier_rows_verified
 from planner.studies.storage.rows import Row
 from planner.studies.storage.store import Store
 
@@ -65,11 +65,11 @@ class Registry:
             store.register(self.name(build()), files, identities, labels)
         return identities
 
-    def rows(self, store: Store) -> tuple[list[Row | None], set[int]]:
-        """Return each case's stored row, or `None`, and the indices of the outdated cases.
+    def rows(self, store: Store, run_again: str) -> list[Row | None]:
+        """Return each case's stored row, or `None`; `run_again` says how to replace a row.
 
         A release that corrects a catalog or a default gives a case a new identity. Until it is
-        solved again, the case is outdated: it has the row that an earlier version stored for it.
+        solved again, the case has the row that an earlier version stored for it, with a warning.
         """
         try:
             identities = self._registered(store, build()) or self.identify()
@@ -80,12 +80,13 @@ class Registry:
                 raise
             rows = [None] * len(self.cases)
 
-        outdated: set[int] = set()
-        if None in rows:
-            outdated = self._fill_from_other_versions(store, rows)
-
+        filled = self._fill_from_other_versions(store, rows) if None in rows else set()
         readers = [self.bases[case.variant.base].read for case in self.cases]
-        return with_earlier_rows_verified(store, rows, readers), outdated
+        rows = with_earlier_rows_verified(store, rows, readers, run_again)
+        return [
+            with_changed_figures(row, run_again) if row and number in filled else row
+            for number, row in enumerate(rows)
+        ]
 
     def _fill_from_other_versions(self, store: Store, rows: list[Row | None]) -> set[int]:
         """Fill gaps in `rows` from the latest version that has a row; return their case numbers."""

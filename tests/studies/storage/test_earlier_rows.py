@@ -110,10 +110,12 @@ def test_a_long_verification_reports_its_progress(stored, monkeypatch, caplog):
     assert re.findall(r"verified (\d) of 3 cases", caplog.text) == ["0", "2"]
 
 
-def test_an_outdated_case_has_no_failed_baselines(stored):
-    text = " ".join(str(stored(keeps_plans=False).results()).split())
-    assert "no baselines for outdated values" in text
-    assert "failed" not in text
+@pytest.mark.parametrize("keeps_plans", [True, False])
+def test_an_outdated_case_has_no_baselines_to_run(stored, keeps_plans):
+    run = stored({5: 2}, keeps_plans=keeps_plans).results()
+    assert run.performances.pending([1]) == []
+    assert run.performances.without_baseline([1]) == []
+    assert "The table shows only the recorded values." in run.warnings[0].message
 
 
 def test_a_confirmed_row_gains_the_metrics_that_its_release_lacked(stored):
@@ -121,6 +123,6 @@ def test_a_confirmed_row_gains_the_metrics_that_its_release_lacked(stored):
     run = study.results()
     bare = replace(run[0].row, metrics={"makespan": 4.5})
     with run[0]._store.reading():
-        (row,) = earlier_rows.with_earlier_rows_verified(run[0]._store, [bare], [None])
+        (row,) = earlier_rows.with_earlier_rows_verified(run[0]._store, [bare], [None], "")
     assert len(row.metrics) > 1
     assert row.metrics == {**run[0].row.metrics, "makespan": 4.5}
