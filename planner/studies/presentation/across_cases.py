@@ -7,7 +7,6 @@ that a study of many cases reports each kind once.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import counted
@@ -20,19 +19,6 @@ from planner.studies.storage.rows import Row
 
 MAX_LISTED_CASES = 5
 """The maximum number of cases that a warning lists by their numbers."""
-
-
-class CaseWarning(NamedTuple):
-    """A warning that stands for some cases."""
-
-    cases: str
-    """For example `2 of 9 cases (3, 7), for example case 7`."""
-    warning: PlanWarning
-
-    @property
-    def with_cases(self) -> PlanWarning:
-        """The warning, with the cases at the start of its message."""
-        return self.warning.model_copy(update={"message": f"{self.cases}: {self.warning.message}"})
 
 
 def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> list[Row | None]:
@@ -113,7 +99,7 @@ def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
     return list(warning_by_field.values())
 
 
-def warnings(table: CaseTable, chosen: int | None) -> Iterator[CaseWarning]:
+def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
     """Yield the warnings about the plans of a study, merged by their code.
 
     First come those of the case that the study has `chosen`, if any. Each other code is reported
@@ -132,14 +118,14 @@ def warnings(table: CaseTable, chosen: int | None) -> Iterator[CaseWarning]:
             subject = "The chosen case"
             if other_cases:
                 subject += f", and similarly {counted(len(other_cases), 'other')}"
-            yield CaseWarning(subject, warning)
+            yield warning.model_copy(update={"message": f"{subject}: {warning.message}"})
 
     for code, cases in cases_by_code.items():
         yield _merged_warning(table, code, sorted(cases))
 
 
-def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> CaseWarning:
-    """Return one warning for several cases, with the message of the worst."""
+def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> PlanWarning:
+    """Return one warning for several cases: `2 of 9 cases (3, 7), for example case 7: ...`."""
 
     def warning_of(case: int) -> PlanWarning:
         return next(warning for warning in table[case].warnings if warning.code == code)
@@ -150,7 +136,8 @@ def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> CaseWa
     if any(warning_of(case) != example for case in cases):
         subject += f", for example case {worst_case}"
 
-    return CaseWarning(subject, _with_user_field_names(table, worst_case, example))
+    example = _with_user_field_names(table, worst_case, example)
+    return PlanWarning(code=code, field=example.field, message=f"{subject}: {example.message}")
 
 
 def _with_user_field_names(table: CaseTable, case: int, warning: PlanWarning) -> PlanWarning:
