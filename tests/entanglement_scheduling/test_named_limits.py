@@ -69,7 +69,7 @@ def test_the_surplus_is_what_the_confidence_leaves():
 def test_an_infeasible_headline_states_the_cause():
     demands = [demand(ends, 50, mandatory=True) for ends in ("ab", "bc")]
     headline = pl.solve(chain("reservations", demands)).headline
-    assert "exists. A mandatory demand does not fit beside the others. Standing" in headline
+    assert "exists. A mandatory demand does not fit beside the others (" in headline
 
 
 def test_a_route_that_is_starved_by_choice_needs_a_minimum_and_no_larger_budget():

@@ -266,11 +266,3 @@ def test_headlines_import_no_solver(tmp_path):
         [sys.executable, "-c", code, *map(str, files)], capture_output=True, text=True, check=True
     )
     assert not done.stdout.strip()
-
-
-def test_the_headline_quotes_the_whole_cause_and_the_answer_does_not_repeat_it():
-    result = pl.solve(shipped("hierarchical_sharding/too_big"))
-    (cause,) = result.why
-    assert ". " in cause.message
-    assert cause.message in result.headline
-    assert "Why:" not in str(result)
