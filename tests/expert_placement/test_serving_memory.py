@@ -108,7 +108,7 @@ def test_deepseek_needs_six_nodes_or_four_with_an_fp8_cache(nodes, value_bytes, 
     model = {"bytes_per_cached_value": value_bytes}
     view = view_of(nodes, model=model, requests=4096, tokens_per_pass=4096)
     server = server_of(view)
-    assert (server.cache_requests(), server.share, server.fits) == (held, share, fits)
+    assert (server.cache_requests, server.share, server.fits) == (held, share, fits)
     assert launched(view)[0].get("kv-cache-dtype") == {1: "fp8_e4m3", 2: None}[value_bytes]
 
 
@@ -156,7 +156,7 @@ def test_the_share_and_then_the_layout_change_as_needed(requests, weights, held,
     view = view_of(1, "aws_p5en", requests=requests, tokens_per_pass=256)
     server, (flags, _) = server_of(view), launched(view)
     assert server.weights == pytest.approx(weights * GB, rel=1e-3)
-    assert server.cache_requests() == held
+    assert server.cache_requests == held
     assert (flags["mem-fraction-static"], flags.get("attn-dp-size")) == (share, ranks)
 
 
@@ -168,7 +168,7 @@ def test_a_replica_costs_one_cache_under_tensor_parallelism():
 
 def test_a_server_that_only_decodes():
     view = view_of(5, phase="decode", tokens_per_pass=5120, context=2048)
-    assert server_of(view).cache_requests() == 7360
+    assert server_of(view).tokens_per_cache // 2048 * 40 == 7360
     flags, notes = launched(view)
     expected = {
         "disaggregation-mode": "decode",
@@ -191,6 +191,18 @@ def test_decoding_admits_what_the_cache_holds_with_its_reserved_tokens():
     assert launched(view)[0]["max-running-requests"] == str(40 * per_gpu)
 
 
+def test_the_verdict_the_metric_and_the_flags_of_decoding_state_one_capacity():
+    result = solved(2, phase="decode", requests=4096)
+    admitted = 16 * (result.metrics["cache_tokens"] // 16 // (4096 + 512))
+    assert result.metrics["cache_requests"] == admitted
+
+    held = f"{admitted} requests of 4,096 tokens with 512 reserved for each"
+    assert held in result.headline
+    assert " ".join(str(result).split()).count(held) == 2  # Also in the row of the KV cache.
+    flags, _ = launched(view_of(2, phase="decode", requests=4096))
+    assert flags["max-running-requests"] == str(admitted)
+
+
 @pytest.mark.parametrize(("requests", "buffer"), [(2048, None), (2049, 256), (5000, 384)])
 def test_deepeps_buffers_grow_with_the_requests(requests, buffer):
     view = view_of(2, name="qwen3-30b", phase="decode", requests=requests, context=128)
@@ -208,15 +220,15 @@ def test_the_verdict_states_no_more_requests_than_the_flags_run():
     view = view_of(1, requests=3000, tokens_per_pass=1024)
     view = with_changes(view, "topology", gpu_memory=162 * GB)
     server = server_of(view)
-    assert (server.cache_requests(), launched(view)[0]["max-running-requests"]) == (1136, "1024")
+    assert (server.cache_requests, launched(view)[0]["max-running-requests"]) == (1136, "1024")
     assert "room for 1,024 of its 3,000 requests" in shortfall_of(server).reason
 
 
-@pytest.mark.parametrize("phase", ["both", "decode"])
-def test_deepep_refuses_twelve_gpus(phase):
+@pytest.mark.parametrize(("phase", "held"), [("both", 3264), ("decode", 2904)])
+def test_deepep_refuses_twelve_gpus(phase, held):
     result = solved(3, "gb200_nvl72", phase=phase, requests=1536, tokens_per_pass=1536)
     assert "refuses 12 GPUs in every mode; it takes 8 or 16." in comparison_table(result).note
-    assert result.metrics["cache_requests"] == 3264
+    assert result.metrics["cache_requests"] == held
     flags, _ = launched(view_of(3, "gb200_nvl72", phase=phase, requests=1536, tokens_per_pass=1536))
     assert not flags.keys() & {"moe-a2a-backend", "deepep-mode"}
 
@@ -398,9 +410,7 @@ def assert_never_falls(views):
     best = {}
     for server in map(server_of, views):
         # For stated requests, the cache grows only until it holds them.
-        held = (
-            server.held_share if server.view.fields.workload.requests else server.cache_requests()
-        )
+        held = server.held_share if server.view.fields.workload.requests else server.cache_requests
         layout = (server.tensor_parallel > 1, server.batches.uses_deepep)
         assert held >= best.get(layout, 0)
         best[layout] = held

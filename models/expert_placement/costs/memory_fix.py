@@ -23,7 +23,7 @@ def memory_fix(view: View) -> str:
     """Return a sentence, without its full stop, on the changes with which the server fits."""
     workload = view.fields.workload
     goal = f"fit the weights with {100 * (1 - USUAL_SHARE):.0f} % of the memory free"
-    if workload.running_requests and server_of(view).admitted_requests is not None:
+    if workload.running_requests and server_of(view).cache_requests is not None:
         goal = "hold the requests"
     elif workload.phase != "both" and workload.tokens_per_pass:
         goal = "hold the pass"

@@ -100,22 +100,18 @@ class Server:
         tokens = self.tokens_per_cache
         return None if tokens is None else self.batches.attention_ranks * tokens
 
-    def cache_requests(self, reserved_tokens: int = 0) -> int | None:
-        """Return the requests in all caches, if each takes its context and `reserved_tokens`."""
-        context = self.view.fields.workload.context
+    @property
+    def cache_requests(self) -> int | None:
+        """The requests that the scheduler admits to all caches."""
+        workload = self.view.fields.workload
         model = catalog_model(self.view)
-        if context is None or model is None or self.tokens_per_cache is None:
+        if workload.context is None or model is None or self.tokens_per_cache is None:
             return None
 
         # A request cannot span two caches.
-        request_tokens = kv_cache.request_tokens(model, context + reserved_tokens)
+        reserved_tokens = ADMISSION_TOKENS if workload.phase == "decode" else 0
+        request_tokens = kv_cache.request_tokens(model, workload.context + reserved_tokens)
         return self.batches.attention_ranks * (self.tokens_per_cache // request_tokens)
-
-    @property
-    def admitted_requests(self) -> int | None:
-        """The requests that the scheduler admits to the caches."""
-        only_decodes = self.view.fields.workload.phase == "decode"
-        return self.cache_requests(ADMISSION_TOKENS if only_decodes else 0)
 
     @property
     def batch_requests(self) -> int:
@@ -129,8 +125,8 @@ class Server:
         requests = workload.running_requests
         shares = [1.0 if self.starts else 0.0]
 
-        if requests and self.admitted_requests is not None:
-            shares.append(self.admitted_requests / with_margin(requests))
+        if requests and self.cache_requests is not None:
+            shares.append(self.cache_requests / with_margin(requests))
         if requests and workload.phase != "prefill":
             shares.append(self.batch_requests / requests)
 
@@ -214,7 +210,7 @@ def _with_share(largest: Server) -> Server:
         return _with_smaller_batches(largest)
 
     lowest = max(_min_share(largest), USUAL_SHARE)
-    if not largest.view.fields.workload.running_requests or largest.admitted_requests is None:
+    if not largest.view.fields.workload.running_requests or largest.cache_requests is None:
         # The reserve omits images and long contexts. So beyond the usual share, a cache of unknown
         # need gets only half of the spare memory.
         lowest = max(lowest, (_min_share(largest) + largest.share) / 2)

@@ -52,7 +52,7 @@ def _server_metrics(server: Server) -> dict[str, Metric]:
     return {
         "weights_per_gpu": server.weights if catalog_model(view) else None,
         "cache_tokens": server.cache_tokens,
-        "cache_requests": server.cache_requests(),
+        "cache_requests": server.cache_requests,
         "cache_tokens_per_replica": tokens_per_replica,
     }
 

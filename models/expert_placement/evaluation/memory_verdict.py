@@ -44,7 +44,7 @@ def shortfall_of(server: Server) -> Shortfall | None:
 
     # If both the cache and the largest batch are too small, the smaller one is the limit.
     requests = view.fields.workload.running_requests
-    admitted = server.admitted_requests
+    admitted = server.cache_requests
     if requests and admitted is not None and admitted / with_margin(requests) == server.held_share:
         return _too_few_requests(server, requests, admitted)
     return _too_small_pass(server)
@@ -53,6 +53,16 @@ def shortfall_of(server: Server) -> Shortfall | None:
 def attention_layout(server: Server) -> str:
     """Return `tensor-parallel attention` or `data-parallel attention`."""
     return f"{'tensor' if server.tensor_parallel > 1 else 'data'}-parallel attention"
+
+
+def held_requests(server: Server) -> str:
+    """Return a phrase such as "240 requests of 4,096 tokens", for a cache of known capacity."""
+    workload = server.view.fields.workload
+    requests = counted(server.cache_requests or 0, "request")
+    held = f"{requests} of {counted(workload.context or 0, 'token')}"
+    if workload.phase == "decode":
+        held += f" with {ADMISSION_TOKENS} reserved for each"
+    return held
 
 
 def _weights_exceed_memory(server: Server) -> Shortfall:
@@ -102,11 +112,7 @@ def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
 
 
 def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall:
-    workload = server.view.fields.workload
-    held = f"{counted(admitted, 'request')} of {counted(workload.context or 0, 'token')}"
-    if workload.phase == "decode":
-        held += f" with {ADMISSION_TOKENS} reserved for each"
-
+    held = held_requests(server)
     needed = with_margin(requests)
     reason = f"it holds {held}, but needs room for {needed:,} to run {requests:,} with {_MARGIN}"
     missing = counted(needed - admitted, "more request")

@@ -134,7 +134,7 @@ METRICS = {
         sense="max",
     ),
     "cache_requests": Measure(
-        meaning="Requests of `workload.context` tokens that those caches hold.",
+        meaning="Requests of `workload.context` tokens that SGLang admits to those caches.",
         label="requests in the KV cache",
         sense="max",
     ),

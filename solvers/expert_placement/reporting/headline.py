@@ -22,7 +22,11 @@ from planner.models.expert_placement.costs.sglang_kernels import (
 )
 from planner.models.expert_placement.costs.sglang_memory import Server, server_of
 from planner.models.expert_placement.costs.sglang_obstacles import start_obstacle
-from planner.models.expert_placement.evaluation.memory_verdict import attention_layout, shortfall_of
+from planner.models.expert_placement.evaluation.memory_verdict import (
+    attention_layout,
+    held_requests,
+    shortfall_of,
+)
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -131,10 +135,9 @@ def _cache_rows(server: Server) -> Iterator[tuple[str, str]]:
 
     view = server.view
     capacity = counted(server.cache_tokens, "token")
-    requests = server.cache_requests()
+    requests = server.cache_requests
     if requests is not None:
-        context = counted(view.fields.workload.context or 0, "token")
-        capacity = f"{counted(requests, 'request')} of {context} ({capacity} in all)"
+        capacity = f"{held_requests(server)} ({capacity} in all)"
     yield "KV cache", f"{capacity} in SGLang, at a memory fraction of {server.share:g}"
 
     weights = f"{readable(server.weights, SIZE)} of weights"
