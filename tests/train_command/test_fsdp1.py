@@ -214,3 +214,50 @@ def test_the_export_notes_fsdp1_and_writes_sync_each_batch_as_priced(tmp_path, c
     accumulation = yaml.safe_load(path.read_text())["accelerator_config"]
     assert accumulation == {"gradient_accumulation_kwargs": {"sync_each_batch": False}}
     assert "allows for the memory of FSDP1, but this file selects FSDP2" in caplog.text
+
+
+def factory_lora(folder, size, fsdp=None):
+    """Write a job of LLaMA-Factory, whose FSDP2 would store the frozen weights in 32 bits."""
+    path = folder / "job.yaml"
+    path.write_text(
+        f"model_name_or_path: Qwen/Qwen3-{size}\nstage: sft\nfinetuning_type: lora\nbf16: true\n"
+        "per_device_train_batch_size: 1\ngradient_accumulation_steps: 8\n"
+        + (f"fsdp: {fsdp} auto_wrap\n" if fsdp else "")
+    )
+    return path
+
+
+@pytest.mark.parametrize(
+    ("size", "fsdp", "gpus", "strategy"),
+    [
+        ("14B", "shard_grad_op", "RTX-4090:4", "full_shard"),
+        pytest.param("32B", "hybrid_shard", "RTX-4090:2x4", "full_shard", marks=exhaustive),
+        pytest.param("14B", "full_shard", "A100-40G:2x4", "hybrid_shard", marks=exhaustive),
+        pytest.param("32B", None, "A100-40G:4", "full_shard", marks=exhaustive),
+    ],
+)
+def test_edits_keep_llama_factorys_frozen_weights_in_16_bits(tmp_path, size, fsdp, gpus, strategy):
+    path = factory_lora(tmp_path, size, fsdp)
+    found = pl.diagnose(path, gpus)
+    edited = read_back(path, found, gpus).current
+    assert yaml.safe_load(path.read_text())["fsdp"] == f"{strategy} auto_wrap"
+    assert job_of(edited).fsdp_version == 1
+    assert edited.metrics["peak_memory"] == found.recommended.result.metrics["peak_memory"]
+
+
+@exhaustive
+def test_new_offloading_under_fsdp1_gets_no_sync_each_batch(tmp_path):
+    path = factory_lora(tmp_path, "14B", "full_shard")
+    offloading = {"job.offload": "optimizer", "job.offload_weights": True}
+    asked = offloading | {"job.sync_each_batch": True, "search.micro_batch": [1]}
+    apply_changes(path, pl.diagnose(path, "RTX-4090:4", overrides=asked).recommended.changes)
+    assert yaml.safe_load(path.read_text())["fsdp"] == "full_shard auto_wrap offload"
+    assert "sync_each_batch" not in path.read_text()
+
+
+@exhaustive
+def test_no_edits_give_fsdp1_a_shard_group_of_two_nodes(tmp_path):
+    path = factory_lora(tmp_path, "14B", "full_shard")
+    found = pl.diagnose(path, "A100-40G:4x2", overrides={"search.shard_group": [4]})
+    assert found.result.plan.shard_group == 4
+    assert found.recommended is None or found.recommended.changes is None

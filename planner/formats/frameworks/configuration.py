@@ -322,7 +322,7 @@ class Configuration:
     """For each job that offloads less than the file's, its changed fields of `Job`. The first one
     offloads the least."""
     fallback_jobs: Sequence[Mapping[str, Any]] = ()
-    """The same for the jobs that are tried in turn if no plan fits, as they need newer software
+    """The same for the jobs that are tried in turn if no plan fits, as they need other software
     or change the training result."""
 
     # Further facts that some files or logs give.

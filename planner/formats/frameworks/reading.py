@@ -125,9 +125,13 @@ def for_gpus(
     """Return the configuration `found`, read again from its file if it depends on the GPUs."""
     # Trainer ignores FSDP on one GPU, and a single process may use all GPUs of its node. So may
     # the processes of ms-swift, whose default accumulation must also reach its `least_batch`.
-    has_least_batch = traits_of(found.program).least_batch is not None
+    traits = traits_of(found.program)
+    has_least_batch = traits.least_batch is not None
     depends_on_gpus = gpus == 1 or found.batch_gpus == 1 or has_least_batch
-    if not (depends_on_gpus or found.shards_within_nodes or supplied.ignores_launcher):
+
+    # FSDP1's hybrid strategies shard within a node. Edits use them where FSDP2 widens weights.
+    depends_on_nodes = found.shards_within_nodes or traits.fsdp2_widens_frozen
+    if not (depends_on_gpus or depends_on_nodes or supplied.ignores_launcher):
         return found
     on_gpus = replace(supplied, gpus=gpus, gpus_per_node=gpus_per_node)
     configuration, _ = read_configuration(path, on_gpus)

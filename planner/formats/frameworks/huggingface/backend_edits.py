@@ -34,10 +34,17 @@ from planner.formats.frameworks.huggingface.offloading import (
     without_fsdp_offloading,
     without_older_keys,
 )
-from planner.formats.frameworks.huggingface.read_sharding import shards_within_nodes
+from planner.formats.frameworks.huggingface.read_sharding import (
+    fsdp2_doubles_weights,
+    shards_within_nodes,
+)
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings
 from planner.formats.frameworks.huggingface.trl_loss import may_refuse_liger
 from planner.models.costs.layout import Layout
+
+_FSDP1_STRATEGIES = {"parameters": "full_shard", "gradients": "shard_grad_op"}
+_HYBRID_STRATEGIES = {"parameters": "hybrid_shard", "gradients": "hybrid_shard_zero2"}
+"""These shard within each node."""
 
 
 def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
@@ -76,7 +83,16 @@ def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
     """Return whether the program refuses or ignores a layout's settings, but not the file's."""
     if _needs_deepspeeds_masters(settings, file_layout, layout):
         return True
+
+    # FSDP1 shards over all GPUs or over a node. Other groups take the device mesh of FSDP2.
+    if _needs_fsdp1(layout) and layout.shards not in (layout.data, settings.supplied.gpus_per_node):
+        return _regroups(settings, file_layout, layout)
     return _conflicts(settings, layout) and not _conflicts(settings, file_layout)
+
+
+def _needs_fsdp1(layout: Layout) -> bool:
+    """Return whether a layout is priced with FSDP1, and would take more memory with FSDP2."""
+    return layout.uses_fsdp1 and fsdp2_doubles_weights(layout.recipe)
 
 
 def _needs_deepspeeds_masters(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
@@ -190,6 +206,8 @@ def _new_backend(settings: Settings, layout: Layout) -> Edits:
     if backend_of(layout) == "deepspeed":
         edits |= _deepspeed_edits(layout) | _resized_buffers(Layout(), layout)
         edits |= {f"deepspeed.{name}": "auto" for name in KEYS["automatic"]}
+    elif _needs_fsdp1(layout):
+        edits["fsdp"] = _fsdp1_options(layout)
     elif backend_of(layout) == "fsdp":
         edits |= _new_fsdp(settings, layout)
 
@@ -235,6 +253,13 @@ def _fsdp_switches(settings: Settings) -> Edits:
 def _hsdp_sizes(settings: Settings) -> dict[str, str]:
     """Return the settings that size HSDP's groups, as templates with `{shards}` or `{copies}`."""
     return settings.program_table("mesh")
+
+
+def _fsdp1_options(layout: Layout) -> str:
+    """Return the value of `fsdp` for a program whose `transformers` defaults to FSDP1."""
+    strategies = _HYBRID_STRATEGIES if layout.shards < layout.data else _FSDP1_STRATEGIES
+    options = f"{strategies[layout.sharding]} auto_wrap"
+    return f"{options} offload" if layout.recipe.offload_weights else options
 
 
 def _new_fsdp(settings: Settings, layout: Layout) -> Edits:

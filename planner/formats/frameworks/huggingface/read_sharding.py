@@ -20,7 +20,7 @@ from planner.formats.frameworks.huggingface.fsdp_versions import (
 )
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.models.costs.layout import ZERO_STAGES, Layout, Sharding
-from planner.models.descriptions.job import LIVE_PARAMETERS, MOST_PARAMETERS
+from planner.models.descriptions.job import LIVE_PARAMETERS, MOST_PARAMETERS, Recipe
 
 # FSDP's strategies, by name or by number. Any other shards the parameters (ZeRO-3).
 _UNSHARDED = re.compile("no_shard|^3$")
@@ -170,8 +170,17 @@ def fsdp_fields(settings: Settings, job: dict[str, Any], sharding: Sharding) -> 
     return fields
 
 
+def fsdp2_doubles_weights(recipe: Recipe) -> bool:
+    """Return whether the layers' frozen weights have 16 bits under FSDP1, but 32 under FSDP2."""
+    return recipe.fsdp2_widens_frozen and recipe.adapter is not None and not recipe.is_quantised
+
+
 def fallback_jobs(settings: Settings, job: dict[str, Any], layout: Layout) -> list[dict[str, Any]]:
-    """Return the changed fields of the jobs that need less memory than one with FSDP1."""
+    """Return the changed fields of the jobs whose FSDP needs less memory than the file's job."""
+    # A file that has no FSDP yet would get FSDP2, which may double its frozen weights.
+    has_no_fsdp = layout.framework == "transformers" and not layout.uses_fsdp
+    if has_no_fsdp and fsdp2_doubles_weights(layout.recipe):
+        return [{"fsdp_version": 1}]
     if not layout.uses_fsdp1:
         return []
 

@@ -135,7 +135,7 @@ class Speller:
 
         ends_offloading = self.file_layout.recipe.offload_weights and not layout.recipe.offloaded
         may_spoil = may_offload_with_fsdp1(settings) and not ends_offloading
-        if not layout.recipe.sync_each_batch or (may_spoil and layout.uses_fsdp1):
+        if not layout.recipe.effective_sync_each_batch or (may_spoil and layout.uses_fsdp1):
             return set_all(settings, "sync", value=False)  # A removal could leave JSON empty.
 
         edits: Edits = {name: True} if accumulates else {}
