@@ -35,6 +35,11 @@ LOSS_CHUNKS = 8
 """TorchTitan's default number of chunks in which the loss is computed."""
 
 
+def trainer_wraps(fsdp_version: int, *, has_adapter: bool) -> bool:
+    """Return whether Trainer wraps the layers unasked, as it does for a PEFT model under FSDP1."""
+    return fsdp_version == 1 and has_adapter
+
+
 def only_if(condition: Values, value: Values) -> Values:
     """Return `value` where `condition` holds and 0 elsewhere; both may be arrays."""
     return condition * value
@@ -170,8 +175,10 @@ class Layout:
     @property
     def is_unwrapped(self) -> bool:
         """Whether FSDP holds the whole model as one unit."""
-        is_wrapped_for_peft = self.uses_fsdp1 and self.recipe.adapter is not None
-        return self.uses_trainer_fsdp and not (self.recipe.fsdp_wrap or is_wrapped_for_peft)
+        recipe = self.recipe
+        has_adapter = recipe.adapter is not None
+        wraps = recipe.fsdp_wrap or trainer_wraps(recipe.fsdp_version, has_adapter=has_adapter)
+        return self.uses_trainer_fsdp and not wraps
 
     @cached_property
     def uses_autocast(self) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from planner.formats.frameworks.huggingface.settings import Settings
+from planner.models.costs.layout import trainer_wraps
 from planner.solvers.headline import joined
 
 LAUNCHER_POLICY = "accelerate.fsdp_config.fsdp_auto_wrap_policy"
@@ -188,14 +189,11 @@ def _run(settings: Settings, name: str) -> Fsdp:
 
     has_policy = bool(settings.enabled_matching(release.wraps))
     wraps = has_policy and not settings.matching(release.never_wraps)
-
-    # Trainer wraps the layers of a PEFT model itself, but only under FSDP1.
-    is_wrapped_for_peft = version == 1 and settings.is_on("lora")
     return Fsdp(
         release=name,
         version=version,
         offloads=bool(settings.enabled_matching(release.offloads)),
-        wraps=wraps or is_wrapped_for_peft,
+        wraps=wraps or trainer_wraps(version, has_adapter=settings.is_on("lora")),
         refused=settings.matching(release.refuses.get(version, "")),
     )
 
