@@ -16,6 +16,7 @@ from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.costs import kv_cache
 from planner.models.expert_placement.costs.layer_time import exchange_time
 from planner.models.expert_placement.costs.memory_fix import memory_fix
+from planner.models.expert_placement.costs.sglang_batches import planned_batches
 from planner.models.expert_placement.costs.sglang_memory import has_headroom, server_of
 from planner.models.expert_placement.evaluation.memory_verdict import shortfall_of
 from planner.models.expert_placement.input.engine_support import FAMILIES, family_of
@@ -158,6 +159,26 @@ def test_the_share_and_then_the_layout_change_as_needed(requests, weights, held,
     assert server.weights == pytest.approx(weights * GB, rel=1e-3)
     assert server.cache_requests == held
     assert (flags["mem-fraction-static"], flags.get("attn-dp-size")) == (share, ranks)
+
+
+def on_one_node(gpu, gpus, weight_format, **workload):
+    data = question(1, name="qwen3-30b", model={"weight_format": weight_format}, **workload)
+    pool = {"name": "node", "gpu": gpu, "nodes": 1, "gpus_per_node": gpus}
+    return pl.load(data | {"cluster": {"pools": [pool]}}).view
+
+
+@pytest.mark.parametrize("hardware", [("H100", 1, "BF16"), ("RTX-4090", 2, "FP8")])
+def test_the_cache_gets_memory_that_smaller_batches_free(hardware):
+    view = on_one_node(*hardware)
+    assert int(launched(view)[0]["chunked-prefill-size"]) < 8192
+    assert server_of(view).cache_tokens > 32768  # One request of the model's native length.
+
+
+def test_batches_shrink_before_a_load_is_said_not_to_fit():
+    # vLLM logs a cache of 168,288 tokens for this model on one H100; the load takes 65,536.
+    view = on_one_node("H100", 1, "BF16", requests=16)
+    assert shortfall_of(server_of(view)) is None
+    assert_flags_hold_the_requests(view, launched(view)[0])
 
 
 def test_a_replica_costs_one_cache_under_tensor_parallelism():
@@ -412,6 +433,10 @@ def assert_never_falls(views):
         # For stated requests, the cache grows only until it holds them.
         held = server.held_share if server.view.fields.workload.requests else server.cache_requests
         layout = (server.tensor_parallel > 1, server.batches.uses_deepep)
+        if not server.view.fields.workload.requests:
+            # Without a load, a GPU that affords the planned batches gives them the memory.
+            planned = next(planned_batches(server.view, server.batches.attention_ranks))
+            layout += (server.batches == planned or server.batches,)
         assert held >= best.get(layout, 0)
         best[layout] = held
 

@@ -7,7 +7,9 @@ rest for its batches. Each data-parallel rank of attention has its own cache.
 
 import bisect
 import math
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from planner.models.expert_placement.costs import kv_cache
 from planner.models.expert_placement.costs.memory import (
@@ -158,15 +160,19 @@ def server_of(view: View, expert_memory: object = None) -> Server:
     if sizes_sglang(view) and degrees != [1]:
         degrees.append(1)
 
-    servers = []
+    planned = []
     for degree in degrees:
         weights = gpu_weights(view, degree, expert_memory)
         for batches in planned_batches(view, max(view.gpus // degree, 1)):
-            server = _with_share(_largest_server(view, degree, weights, batches))
-            if server.fits:
-                return server
-            servers.append(server)
-    return max(servers, key=lambda each: (each.starts, each.held_share, -each.missing_bytes))
+            planned.append(_largest_server(view, degree, weights, batches))
+
+    # Smaller batches leave more memory, but cost throughput, so they are the last resort.
+    for server in chain(planned, *map(_with_halved_batches, planned)):
+        if server.fits:
+            return _with_share(server)
+
+    unfit = map(_just_starting, planned)
+    return max(unfit, key=lambda each: (each.starts, each.held_share, -each.missing_bytes))
 
 
 def has_headroom(view: View) -> bool:
@@ -206,9 +212,6 @@ def _largest_server(view: View, tensor_parallel: int, weights: float, batches: B
 
 def _with_share(largest: Server) -> Server:
     """Lower the share to the usual one, or as far towards it as the load allows."""
-    if not largest.starts:
-        return _with_smaller_batches(largest)
-
     lowest = max(_min_share(largest), USUAL_SHARE)
     if not largest.view.fields.workload.running_requests or largest.cache_requests is None:
         # The reserve omits images and long contexts. So beyond the usual share, a cache of unknown
@@ -223,16 +226,25 @@ def _with_share(largest: Server) -> Server:
     return server_at(steps.start + first_fit)
 
 
-def _with_smaller_batches(server: Server) -> Server:
-    """Halve the batches until the server starts, or return it with the smallest ones."""
-    while not server.starts:
-        batches = halved(server.view, server.batches)
-        if batches is None:
-            return server
+def _with_halved_batches(server: Server) -> Iterator[Server]:
+    """Yield the server with ever smaller batches, each at the highest share that they leave."""
+    while batches := halved(server.view, server.batches):
         share = _max_share(server.view, batches, server.memory)
         server = replace(server, batches=batches, share=share)
+        yield server
 
-    # The cache gains nothing from the halving, or a smaller GPU could hold more than a larger one.
+
+def _just_starting(server: Server) -> Server:
+    """Halve the batches until the server starts, or return it with the smallest ones."""
+    if server.starts:
+        return server
+
+    for smaller in _with_halved_batches(server):
+        server = smaller
+        if server.starts:
+            break
+
+    # The cache gains nothing here, or a smaller GPU could miss a load by less than a larger one.
     return replace(server, share=min(_min_share(server), server.share))
 
 
