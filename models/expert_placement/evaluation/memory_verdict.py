@@ -1,11 +1,13 @@
 """The verdict on a server that does not fit, worded for the answer, its warning and the exports."""
 
+import math
+from dataclasses import replace
 from typing import NamedTuple
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.expert_placement.costs.memory import other_weights
+from planner.models.expert_placement.costs.memory import catalog_model, other_weights
 from planner.models.expert_placement.costs.sglang_memory import (
     ADMISSION_TOKENS,
     CACHE_MARGIN,
@@ -93,6 +95,13 @@ def _does_not_start(server: Server) -> Shortfall:
         f"{readable(server.memory, SIZE)}, and leave too little memory for activations and the "
         "KV cache"
     )
+    sharded = _with_sharded_attention(server)
+    if sharded.starts:
+        reason += (
+            f"; with attention sharded over {sharded.tensor_parallel} GPUs, for which no flags are "
+            f"exported, they would take {readable(sharded.weights, SIZE)}"
+        )
+
     field = "model.bytes_per_weight"
     message = (
         f"A GPU lacks {readable(server.missing_bytes, SIZE)} at "
@@ -100,6 +109,19 @@ def _does_not_start(server: Server) -> Shortfall:
     )
     warning = PlanWarning(code="server-does-not-start", field=field, message=message)
     return Shortfall("The server does not start", reason, warning)
+
+
+def _with_sharded_attention(server: Server) -> Server:
+    """Return the server with the weights that remain if the most GPUs share attention's heads."""
+    view = server.view
+    model = catalog_model(view)
+    if model is None:
+        return server
+
+    degree = math.gcd(view.gpus, model.heads)
+    exported = other_weights(view, server.tensor_parallel) or 0
+    sharded = other_weights(view, degree) or 0
+    return replace(server, tensor_parallel=degree, weights=server.weights - exported + sharded)
 
 
 def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
