@@ -7,7 +7,9 @@ rest for its batches. Each data-parallel rank of attention has its own cache.
 
 import bisect
 import math
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from planner.models.expert_placement.costs import kv_cache
 from planner.models.expert_placement.costs.memory import (
@@ -100,22 +102,18 @@ class Server:
         tokens = self.tokens_per_cache
         return None if tokens is None else self.batches.attention_ranks * tokens
 
-    def cache_requests(self, reserved_tokens: int = 0) -> int | None:
-        """Return the requests in all caches, if each takes its context and `reserved_tokens`."""
-        context = self.view.fields.workload.context
+    @property
+    def cache_requests(self) -> int | None:
+        """The requests that the scheduler admits to all caches."""
+        workload = self.view.fields.workload
         model = catalog_model(self.view)
-        if context is None or model is None or self.tokens_per_cache is None:
+        if workload.context is None or model is None or self.tokens_per_cache is None:
             return None
 
         # A request cannot span two caches.
-        request_tokens = kv_cache.request_tokens(model, context + reserved_tokens)
+        reserved_tokens = ADMISSION_TOKENS if workload.phase == "decode" else 0
+        request_tokens = kv_cache.request_tokens(model, workload.context + reserved_tokens)
         return self.batches.attention_ranks * (self.tokens_per_cache // request_tokens)
-
-    @property
-    def admitted_requests(self) -> int | None:
-        """The requests that the scheduler admits to the caches."""
-        only_decodes = self.view.fields.workload.phase == "decode"
-        return self.cache_requests(ADMISSION_TOKENS if only_decodes else 0)
 
     @property
     def batch_requests(self) -> int:
@@ -129,8 +127,8 @@ class Server:
         requests = workload.running_requests
         shares = [1.0 if self.starts else 0.0]
 
-        if requests and self.admitted_requests is not None:
-            shares.append(self.admitted_requests / with_margin(requests))
+        if requests and self.cache_requests is not None:
+            shares.append(self.cache_requests / with_margin(requests))
         if requests and workload.phase != "prefill":
             shares.append(self.batch_requests / requests)
 
@@ -162,15 +160,19 @@ def server_of(view: View, expert_memory: object = None) -> Server:
     if sizes_sglang(view) and degrees != [1]:
         degrees.append(1)
 
-    servers = []
+    planned = []
     for degree in degrees:
         weights = gpu_weights(view, degree, expert_memory)
         for batches in planned_batches(view, max(view.gpus // degree, 1)):
-            server = _with_share(_largest_server(view, degree, weights, batches))
-            if server.fits:
-                return server
-            servers.append(server)
-    return max(servers, key=lambda each: (each.starts, each.held_share, -each.missing_bytes))
+            planned.append(_largest_server(view, degree, weights, batches))
+
+    # Smaller batches leave more memory, but cost throughput, so they are the last resort.
+    for server in chain(planned, *map(_with_halved_batches, planned)):
+        if server.fits:
+            return _with_share(server)
+
+    unfit = map(_just_starting, planned)
+    return max(unfit, key=lambda each: (each.starts, each.held_share, -each.missing_bytes))
 
 
 def has_headroom(view: View) -> bool:
@@ -210,11 +212,8 @@ def _largest_server(view: View, tensor_parallel: int, weights: float, batches: B
 
 def _with_share(largest: Server) -> Server:
     """Lower the share to the usual one, or as far towards it as the load allows."""
-    if not largest.starts:
-        return _with_smaller_batches(largest)
-
     lowest = max(_min_share(largest), USUAL_SHARE)
-    if not largest.view.fields.workload.running_requests or largest.admitted_requests is None:
+    if not largest.view.fields.workload.running_requests or largest.cache_requests is None:
         # The reserve omits images and long contexts. So beyond the usual share, a cache of unknown
         # need gets only half of the spare memory.
         lowest = max(lowest, (_min_share(largest) + largest.share) / 2)
@@ -227,16 +226,25 @@ def _with_share(largest: Server) -> Server:
     return server_at(steps.start + first_fit)
 
 
-def _with_smaller_batches(server: Server) -> Server:
-    """Halve the batches until the server starts, or return it with the smallest ones."""
-    while not server.starts:
-        batches = halved(server.view, server.batches)
-        if batches is None:
-            return server
+def _with_halved_batches(server: Server) -> Iterator[Server]:
+    """Yield the server with ever smaller batches, each at the highest share that they leave."""
+    while batches := halved(server.view, server.batches):
         share = _max_share(server.view, batches, server.memory)
         server = replace(server, batches=batches, share=share)
+        yield server
 
-    # The cache gains nothing from the halving, or a smaller GPU could hold more than a larger one.
+
+def _just_starting(server: Server) -> Server:
+    """Halve the batches until the server starts, or return it with the smallest ones."""
+    if server.starts:
+        return server
+
+    for smaller in _with_halved_batches(server):
+        server = smaller
+        if server.starts:
+            break
+
+    # The cache gains nothing here, or a smaller GPU could miss a load by less than a larger one.
     return replace(server, share=min(_min_share(server), server.share))
 
 

@@ -1,11 +1,13 @@
 """The verdict on a server that does not fit, worded for the answer, its warning and the exports."""
 
+import math
+from dataclasses import replace
 from typing import NamedTuple
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.expert_placement.costs.memory import other_weights
+from planner.models.expert_placement.costs.memory import catalog_model, other_weights
 from planner.models.expert_placement.costs.sglang_memory import (
     ADMISSION_TOKENS,
     CACHE_MARGIN,
@@ -44,7 +46,7 @@ def shortfall_of(server: Server) -> Shortfall | None:
 
     # If both the cache and the largest batch are too small, the smaller one is the limit.
     requests = view.fields.workload.running_requests
-    admitted = server.admitted_requests
+    admitted = server.cache_requests
     if requests and admitted is not None and admitted / with_margin(requests) == server.held_share:
         return _too_few_requests(server, requests, admitted)
     return _too_small_pass(server)
@@ -53,6 +55,16 @@ def shortfall_of(server: Server) -> Shortfall | None:
 def attention_layout(server: Server) -> str:
     """Return `tensor-parallel attention` or `data-parallel attention`."""
     return f"{'tensor' if server.tensor_parallel > 1 else 'data'}-parallel attention"
+
+
+def held_requests(server: Server) -> str:
+    """Return a phrase such as "240 requests of 4,096 tokens", for a cache of known capacity."""
+    workload = server.view.fields.workload
+    requests = counted(server.cache_requests or 0, "request")
+    held = f"{requests} of {counted(workload.context or 0, 'token')}"
+    if workload.phase == "decode":
+        held += f" with {ADMISSION_TOKENS} reserved for each"
+    return held
 
 
 def _weights_exceed_memory(server: Server) -> Shortfall:
@@ -83,6 +95,13 @@ def _does_not_start(server: Server) -> Shortfall:
         f"{readable(server.memory, SIZE)}, and leave too little memory for activations and the "
         "KV cache"
     )
+    sharded = _with_sharded_attention(server)
+    if sharded.starts:
+        reason += (
+            f"; with attention sharded over {sharded.tensor_parallel} GPUs, for which no flags are "
+            f"exported, they would take {readable(sharded.weights, SIZE)}"
+        )
+
     field = "model.bytes_per_weight"
     message = (
         f"A GPU lacks {readable(server.missing_bytes, SIZE)} at "
@@ -90,6 +109,19 @@ def _does_not_start(server: Server) -> Shortfall:
     )
     warning = PlanWarning(code="server-does-not-start", field=field, message=message)
     return Shortfall("The server does not start", reason, warning)
+
+
+def _with_sharded_attention(server: Server) -> Server:
+    """Return the server with the weights that remain if the most GPUs share attention's heads."""
+    view = server.view
+    model = catalog_model(view)
+    if model is None:
+        return server
+
+    degree = math.gcd(view.gpus, model.heads)
+    exported = other_weights(view, server.tensor_parallel) or 0
+    sharded = other_weights(view, degree) or 0
+    return replace(server, tensor_parallel=degree, weights=server.weights - exported + sharded)
 
 
 def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
@@ -102,11 +134,7 @@ def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
 
 
 def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall:
-    workload = server.view.fields.workload
-    held = f"{counted(admitted, 'request')} of {counted(workload.context or 0, 'token')}"
-    if workload.phase == "decode":
-        held += f" with {ADMISSION_TOKENS} reserved for each"
-
+    held = held_requests(server)
     needed = with_margin(requests)
     reason = f"it holds {held}, but needs room for {needed:,} to run {requests:,} with {_MARGIN}"
     missing = counted(needed - admitted, "more request")
