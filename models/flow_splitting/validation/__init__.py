@@ -10,7 +10,6 @@ from dataclasses import replace
 
 from planner.models.base.errors import Issue
 from planner.models.flow_splitting.input.workload import Workload
-from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.flow_splitting.validation.collective import all_pairs_flows, check_collective
 from planner.models.flow_splitting.validation.workload import check_workload
 from planner.models.topologies.fabrics.graph import Graph
@@ -19,6 +18,9 @@ from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 from planner.models.topologies.fabrics.validation import check_topology
 from planner.models.topologies.fabrics.validation.size import TooLarge
 from planner.models.topologies.fabrics.validation.training import check_training
+
+MAX_JOB_FLOWS = 20_000_000
+"""Limit on the flows of all concurrent jobs. Solving takes about 0.5 GB per million."""
 
 BUNDLES_NEED_STRIPES = Issue(
     code="one-of",
@@ -123,11 +125,12 @@ def _check_flows_of_all_jobs(workload: Workload, topology: LeafSpine | Graph) ->
     """Limit the flows of valid jobs in total, since they are merged into one listed step."""
     collectives = [job.collective for job in workload.jobs if job.collective]
     flows = sum(all_pairs_flows(collective, topology) for collective in collectives)
-    if flows > LISTABLE:
+    if flows > MAX_JOB_FLOWS:
+        message = f"the jobs have at least {flows:,} flows in all"
         yield Issue(
             code="collective-ranks",
             loc=("workload", "jobs"),
-            message=f"the jobs have at least {flows:,} flows in all, and the limit is {LISTABLE:,}",
+            message=f"{message}, and the limit is {MAX_JOB_FLOWS:,}",
             fix="Use fewer jobs or ranks, or give `demands` between leaves.",
         )
 

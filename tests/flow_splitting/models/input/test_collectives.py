@@ -134,7 +134,7 @@ def test_flow_ends_may_be_hosts_or_leaves(build, fabric):
 
 @pytest.mark.parametrize(("limit", "is_refused"), [(24, False), (23, True)])
 def test_the_flows_of_concurrent_jobs_are_limited_in_total(monkeypatch, limit, is_refused):
-    monkeypatch.setattr(validation, "LISTABLE", limit)
+    monkeypatch.setattr(validation, "MAX_JOB_FLOWS", limit)
     topology = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "hosts_per_leaf": 2}
     topology |= {"link_rate": "400G", "nic_rate": "400G"}
     # Each job has 4 ranks, and so 4 x 3 flows.
@@ -147,3 +147,15 @@ def test_the_flows_of_concurrent_jobs_are_limited_in_total(monkeypatch, limit, i
             pl.load(data)
     else:
         assert len(pl.load(data).workload.jobs) == 2
+
+
+@pytest.mark.exhaustive
+def test_four_jobs_may_each_have_an_all_to_all_of_1024_ranks():
+    topology = {"kind": "leaf_spine", "leaves": 128, "spines": 16, "hosts_per_leaf": 32}
+    topology |= {"link_rate": "400G", "nic_rate": "400G"}
+    collective = {"operation": "all_to_all", "size": "1 GB", "ranks": 1024}
+    jobs = [{"name": f"job{n}", "collective": collective | {"offset": 1024 * n}} for n in range(4)]
+    data = {"problem": "flow_splitting", "topology": topology, "workload": {"jobs": jobs}}
+
+    (step,) = pl.load(data).view.steps
+    assert len(step.traffic) == 4 * 1024 * 1023
