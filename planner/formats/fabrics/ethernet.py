@@ -40,7 +40,9 @@ _SWITCH_NAME = re.compile(
 _SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d|e\d+-\d|(et|xe|ge)-\d")
 """Port names that only switches use, such as `swp1`, `Ethernet1/1` and `et-0/0/1`."""
 _SURE_SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d+/\d|(et|xe|ge)-\d")
-"""Those of them that no server has even in a typed sheet, where `Ethernet1` may be its NIC."""
+"""Those of them that few servers have even in a typed sheet, where `Ethernet1` may be a NIC."""
+MAX_SWITCH_SHARE = 0.8
+"""The largest plausible share of switches among the devices; three tiers with rails have 0.6."""
 
 
 def port_of(device: str, port: str, place: object = "") -> End:
@@ -127,6 +129,16 @@ def _without_excluded_devices(cables: Sequence[Link], options: Options) -> list[
     return [link for link in cables if excluded.isdisjoint((link.near.device, link.far.device))]
 
 
+def _devices_with_switch_ports(cables: Collection[Link]) -> set[str]:
+    """Return the devices whose ports are named like a switch's; none if the servers' are too."""
+    ends = _ends(cables)
+    devices = {end.device for end in ends}
+    matching_devices = {end.device for end in ends if _SURE_SWITCH_PORT.match(end.port)}
+    if len(matching_devices) > MAX_SWITCH_SHARE * len(devices):
+        return set()
+    return matching_devices
+
+
 def _guess_switches(cables: Collection[Link], is_switch: Mapping[str, bool]) -> set[str]:
     """Return the devices that are named like switches, or are not cabled like servers."""
     cables_by_peer: defaultdict[str, Counter[str]] = defaultdict(Counter)
@@ -135,7 +147,7 @@ def _guess_switches(cables: Collection[Link], is_switch: Mapping[str, bool]) -> 
         cables_by_peer[link.far.device][link.near.device] += 1
 
     # A core switch is cabled like a server on rails, so only its name or its ports can tell.
-    has_switch_ports = {end.device for end in _ends(cables) if _SURE_SWITCH_PORT.match(end.port)}
+    has_switch_ports = _devices_with_switch_ports(cables)
     named_switches = set()
     for device, peers in cables_by_peer.items():
         looks_like_switch = _SWITCH_NAME.search(device) is not None

@@ -9,7 +9,7 @@
 
 import logging
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from fractions import Fraction
 from pathlib import Path
 
@@ -101,9 +101,7 @@ def fabric_data(
     origin = {"name": file.path.stem, "source": file.name}
     routing = {}
     has_detours = False
-    why_no_fat_tree = ""
-    if _has_too_many_flows(fabric, workload):
-        why_no_fat_tree = "that kind holds flows between all pairs of at most 2,000 ranks"
+    why_no_fat_tree = _why_too_large_for_fat_tree(fabric, workload)
     if "tables" in options:
         path = Path(options.text("tables", ""))
         tables = read_tables(path, fabric)
@@ -201,19 +199,18 @@ def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
     if workload == "training":  # A training job's traffic never changes rails.
         return {}
 
-    ports_per_server = usual_ports(fabric.wiring.servers)
-    leaves_of = fabric.server_switches()  # For each server, the leaf of each of its ports.
-    if not _is_rail_optimised(leaves_of, ports_per_server):
+    if not _is_rail_optimised(fabric):
         return {}
 
     if _has_too_many_flows(fabric, workload):
         note("NCCL's PXN is not modelled for so many ranks; select up to 2,000 with `hosts`.")
         return {}
 
+    leaves_of = fabric.server_switches()  # For each server, the leaf of each of its ports.
     port_names = fabric.wiring.server_field()["servers"]
     by_first_leaf = sorted(port_names, key=lambda server: min(leaves_of[server]))
     servers = {server: port_names[server] for server in by_first_leaf}
-    return {"servers": servers, "rails": {"count": ports_per_server}}
+    return {"servers": servers, "rails": {"count": usual_ports(fabric.wiring.servers)}}
 
 
 def _has_too_many_flows(fabric: Inventory, workload: str | None) -> bool:
@@ -224,8 +221,23 @@ def _has_too_many_flows(fabric: Inventory, workload: str | None) -> bool:
     return has_flow_per_pair and ranks * (ranks - 1) > LISTABLE
 
 
-def _is_rail_optimised(leaves_of: Mapping[str, Sequence[int]], ports_per_server: int) -> bool:
-    """Return whether most servers with this number of ports are attached to several leaves."""
+def _why_too_large_for_fat_tree(fabric: Inventory, workload: str | None) -> str:
+    """Return why a fat-tree could refuse traffic that a graph accepts; empty if it cannot."""
+    reason = "that kind holds flows between all pairs of at most 2,000 ranks"
+    if _has_too_many_flows(fabric, workload):
+        return reason
+
+    # A cluster description may get any traffic later. With `rails`, a graph has the same limit.
+    may_get_all_to_all = workload is None and not _is_rail_optimised(fabric)
+    if may_get_all_to_all and _has_too_many_flows(fabric, "all_to_all"):
+        return f"{reason}; for other traffic, give the option `workload`"
+    return ""
+
+
+def _is_rail_optimised(fabric: Inventory) -> bool:
+    """Return whether most servers with the usual number of ports are attached to several leaves."""
+    ports_per_server = usual_ports(fabric.wiring.servers)
+    leaves_of = fabric.server_switches()
     complete = [leaves for leaves in leaves_of.values() if len(leaves) == ports_per_server]
     on_several_leaves = [leaves for leaves in complete if len(set(leaves)) > 1]
     return len(on_several_leaves) > len(complete) / 2

@@ -55,7 +55,7 @@ def imported(cables, folder, *, seed=0, kind="cable-csv", workload="ring"):
     rng = random.Random(seed)
     rows = [(*x[2:4], *x[:2], x.rate) if rng.random() < 0.5 else x for x in cables]
     rng.shuffle(rows)
-    options = {"workload": workload}
+    options = {"workload": workload} if workload else {}
     if kind == "cable-csv":
         lines = ["device_a,port_a,device_b,port_b,rate", *map(",".join, rows)]
     else:
@@ -64,7 +64,11 @@ def imported(cables, folder, *, seed=0, kind="cable-csv", workload="ring"):
 
     path = folder / ("site.csv" if kind == "cable-csv" else "site.dot")
     path.write_text("\n".join(lines))
-    return pl.load(pl.import_(kind, path, options=options))
+    data = pl.import_(kind, path, options=options)
+    if workload is None:  # The file is a cluster description.
+        all_to_all = {"collective": {"operation": "all_to_all", "size": "1 GB"}}
+        data = {"problem": "flow_splitting", "cluster": data, "workload": all_to_all}
+    return pl.load(data)
 
 
 def links_of(instance):
@@ -193,6 +197,33 @@ def test_an_all_to_all_that_cannot_be_listed_stays_a_graph(tmp_path, monkeypatch
     assert imported(site(), tmp_path, workload="ring").topology.kind == "fat_tree"
     assert imported(site(), tmp_path, workload="all_to_all").topology.kind == "graph"
     assert "all pairs of at most 2,000 ranks" in caplog.text
+
+
+def on_rails(cables):
+    """Return the cables with the two leaves of each pod as the rails of its servers."""
+    return [
+        x._replace(a=x.a[:5] + x.a[6:], a_port=f"eth{x.a[5]}") if x.a.startswith("gpu") else x
+        for x in cables
+    ]
+
+
+def test_a_cluster_description_keeps_room_for_an_all_to_all(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(importer, "LISTABLE", 18 * 17)
+    assert imported(site(), tmp_path, workload=None).topology.kind == "fat_tree"
+
+    monkeypatch.setattr(importer, "LISTABLE", 18 * 17 - 1)
+    assert imported(on_rails(site()), tmp_path, workload=None).topology.kind == "fat_tree"
+    assert imported(site(), tmp_path, workload=None).topology.kind == "graph"
+    assert "for other traffic, give the option `workload`" in caplog.text
+
+
+def test_servers_whose_ports_are_named_like_a_switch_s_stay_servers(tmp_path):
+    cables = [
+        x._replace(a_port=x.a_port.replace("eth", "Ethernet1/"))
+        for x in on_rails(site(pods="a", cores=0))
+    ]
+    topology = imported(cables, tmp_path).topology
+    assert (topology.kind, len(topology.host_names())) == ("leaf_spine", 6)
 
 
 @pytest.mark.slow
