@@ -169,7 +169,19 @@ def _misaligned_line(text: str, lines: list[str], failed_line: int) -> Slip | No
         return None
     if earlier_reach > own_reach:
         return Slip("indentation", _start_of(lines, suspect))
-    return Slip("alignment", _start_of(lines, suspect), other_line=failed_line + 1)
+    return _likelier_of(lines, suspect, failed_line)
+
+
+def _likelier_of(lines: list[str], earlier: int, later: int) -> Slip:
+    """Return the slip in one of two lines, either of which can be shifted to repair the text."""
+
+    def suspicion(number: int) -> tuple[int, int]:
+        # An odd indentation is the likelier slip, and otherwise the deeper one.
+        indentation = _columns(lines[number])[0]
+        return indentation % 2, indentation
+
+    other, likelier = sorted((later, earlier), key=suspicion)
+    return Slip("alignment", _start_of(lines, likelier), other_line=other + 1)
 
 
 def _failed_line(text: str) -> float:
