@@ -227,10 +227,10 @@ def _why_too_large_for_fat_tree(fabric: Inventory, workload: str | None) -> str:
     if _has_too_many_flows(fabric, workload):
         return reason
 
-    # A cluster description may get any traffic later. With `rails`, a graph has the same limit.
-    may_get_all_to_all = workload is None and not _is_rail_optimised(fabric)
+    # Unless the user names the traffic, it comes later. With `rails`, a graph has the same limit.
+    may_get_all_to_all = workload in (None, "auto") and not _is_rail_optimised(fabric)
     if may_get_all_to_all and _has_too_many_flows(fabric, "all_to_all"):
-        return f"{reason}; for other traffic, give the option `workload`"
+        return f"{reason}; name other traffic in the option `workload`"
     return ""
 
 

@@ -207,14 +207,15 @@ def on_rails(cables):
     ]
 
 
-def test_a_cluster_description_keeps_room_for_an_all_to_all(tmp_path, monkeypatch, caplog):
+def test_an_import_without_named_traffic_can_hold_an_all_to_all(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(importer, "LISTABLE", 18 * 17)
     assert imported(site(), tmp_path, workload=None).topology.kind == "fat_tree"
 
     monkeypatch.setattr(importer, "LISTABLE", 18 * 17 - 1)
     assert imported(on_rails(site()), tmp_path, workload=None).topology.kind == "fat_tree"
     assert imported(site(), tmp_path, workload=None).topology.kind == "graph"
-    assert "for other traffic, give the option `workload`" in caplog.text
+    assert imported(site(), tmp_path, workload="auto").topology.kind == "graph"
+    assert "name other traffic in the option `workload`" in caplog.text
 
 
 def test_servers_whose_ports_are_named_like_a_switch_s_stay_servers(tmp_path):
