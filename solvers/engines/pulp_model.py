@@ -10,9 +10,12 @@ variables of two problems, so a problem that is derived from another must be a `
 
 import sys
 from collections.abc import Iterable, Sequence
+from decimal import Decimal
 from numbers import Real
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
+
+import numpy as np
 
 from planner.solvers.engines import cp_model
 from planner.solvers.engines.names import name_of
@@ -57,24 +60,31 @@ class _Equation(pulp.LpAffineExpression):
         return not any(self.values())
 
 
-class Variable(pulp.LpVariable):
-    """A variable for which `x == y` is a constraint.
+def _is_constant(value: object) -> bool:
+    """Return whether a value is a number, including those of NumPy."""
+    return isinstance(value, (int, float, Decimal, np.bool_, Real))
 
-    PuLP's own class answers `False` if `y` is another variable or a NumPy integer, and that would
-    make a user's model infeasible.
-    """
+
+def _equation(variable: Any, other: object) -> Any:
+    """Return the constraint `variable == other`."""
+    expression = pulp.LpAffineExpression.from_variable(variable)
+    if isinstance(other, pulp.LpVariable):
+        return _Equation((expression == other)._expr)
+    return expression.__eq__(other)
+
+
+# PuLP 4 makes a plain `False` of `x == y` and of `x + y == np.int64(1)`, so that a user's model
+# would be infeasible. Its own classes are changed, because its sums and lists return no subclass.
+pulp.core.lp_affine_expression._is_numeric_scalar = _is_constant
+pulp.LpVariable.__eq__ = _equation
+
+
+class Variable(pulp.LpVariable):
+    """A variable that keeps its problem alive; PuLP's own is unusable once that is collected."""
 
     def __init__(self, native: Any, problem: "Problem") -> None:
         self._var = native
-        self._problem = problem  # A variable is unusable once its problem has been collected.
-
-    def __eq__(self, other: object) -> Any:
-        if isinstance(other, pulp.LpVariable):
-            return _Equation((self - other == 0)._expr)
-        return super().__eq__(float(other) if isinstance(other, Real) else other)
-
-    def __hash__(self) -> int:
-        return hash(self.id)
+        self._problem = problem
 
 
 class Problem(pulp.LpProblem):

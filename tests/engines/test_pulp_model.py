@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from fractions import Fraction
 
 import numpy as np
 import pytest
@@ -12,7 +13,7 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Status
 from planner.solvers.engines.pulp_arrays import columns_of
 from planner.solvers.engines.pulp_engine import solve_pulp
-from planner.solvers.engines.pulp_model import Problem, substituted
+from planner.solvers.engines.pulp_model import Problem, pulp, substituted
 
 FLOWS = {
     "problem": "flow_splitting",
@@ -43,6 +44,22 @@ def test_a_variable_can_equal_a_numpy_integer():
     problem, x, _ = cover()
     problem += x == np.int64(1)
     assert solve_pulp(problem, run=Run()).objective == pytest.approx(7)
+
+
+@pytest.mark.parametrize("number", [np.int64, np.uint8, np.float32, Fraction])
+def test_an_expression_takes_any_kind_of_number(number):
+    problem, x, y = cover()
+    problem += x + number(1) <= number(3)
+    problem += number(5) == pulp.lpSum([x, y])
+    assert solve_pulp(problem, run=Run()).objective == pytest.approx(8)
+
+
+def test_an_equation_of_variables_from_a_batch_is_a_constraint():
+    problem, x, y = cover()
+    first, second = problem.add_variable_dicts("own", range(2), 0, 3).values()
+    for row in (first == x, second == y, first == second):
+        problem += row
+    assert solve_pulp(problem, run=Run()).objective == pytest.approx(6)
 
 
 def test_variables_are_still_found_in_expressions_and_dicts():
@@ -94,7 +111,8 @@ def test_a_copy_of_the_model_is_refused_because_it_has_other_variables():
         formulation.solve()
 
 
-def test_an_equation_that_pulp_takes_for_false_is_explained(caplog):
+def test_a_sum_can_equal_a_numpy_integer():
     formulation = pl.formulate(FLOWS)
-    formulation.add(formulation.variables["utilisation"]["a", "c"] == np.int64(0), "closed")
-    assert "NumPy integer" in caplog.text
+    share = formulation.variables["share"]
+    formulation.add(share["flow0", "a", "b"] + share["flow0", "b", "c"] == np.int64(0))
+    assert formulation.solve().value == pytest.approx(0.6)
