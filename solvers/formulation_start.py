@@ -105,8 +105,12 @@ def solve_from(
         return solve(model, run, report), []
 
     setup_seconds = 0.0
+    needs_all_time = has_own_objective
     if formulation._neighbourhoods is not None:
         first = _best_in_neighbourhoods(start, formulation, solve, run)
+        # No local search repairs what the added rows have cost, so the solver must regain it.
+        gain_over_start = _gain(formulation, start.value / formulation.scale, first.objective)
+        needs_all_time |= gain_over_start < -CLOSED
     elif formulation.agreement is not None:
         first, setup_seconds = _nearest(start.plan, formulation, solve, run)
     elif start.is_feasible:
@@ -125,7 +129,7 @@ def solve_from(
 
     best = replace(first, stopped_by=run.stopping() or "time")
     if not run.part().lacks(setup_seconds):
-        if has_own_objective:
+        if needs_all_time:
             found = solve(model, run, report, first.values)
         else:
             found = _search(formulation, solve, run, report, first.objective, first.values)

@@ -8,7 +8,7 @@ import seeded_questions as questions
 from repeats import repeated
 
 import planner as pl
-from planner.solvers import by_formulation
+from planner.solvers import by_formulation, formulation_start
 from planner.solvers.engines.outcome import Outcome, Status
 
 PERIOD = 8
@@ -83,6 +83,15 @@ def test_a_rejected_demand_takes_the_place_of_another(only_neighbourhoods):
     model.add(model.variables["admitted"]["t3"] == 1)
     plan = model.solve(workers=1).plan
     assert (plan.demand.tolist(), plan.start.tolist()) == ([0, 2, 3], [6, 4, 0])
+
+
+def test_a_fit_that_loses_a_demand_is_searched_beyond_the_probe(monkeypatch):
+    """The long task fits beside the others only if they move."""
+    monkeypatch.setattr(formulation_start, "_PROBE_SHARE", 0)
+    around = {"kind": "schedule", "demand": [0, 1, 2], "start": [0, 2, 4]}
+    model = pl.formulate(tasks([2, 2, 2, 4]), around=around)
+    model.add(model.variables["admitted"]["t1"] == 0)
+    assert model.solve(workers=1).plan.demand.tolist() == [0, 2, 3]
 
 
 @pytest.mark.exhaustive
