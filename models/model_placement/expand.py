@@ -50,7 +50,10 @@ def expand(
         # A model without a `load_time` takes its size divided by the node's `load_bandwidth`.
         needs_bandwidth = any(given_at(entry, "load_time") is None for entry in entries)
         _add_nodes(expansion, cluster, job, given.get("nodes"), needs_bandwidth=needs_bandwidth)
-        if "nodes" in expansion.rewritten:
+
+        # A lowered `job.memory_share` sets memory aside for the caches, as `reserved` does.
+        is_share_lowered = job.memory_share < Job().memory_share
+        if "nodes" in expansion.rewritten and not is_share_lowered:
             _add_caches(expansion, cluster, given, entries)
     return expansion
 

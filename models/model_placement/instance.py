@@ -35,7 +35,8 @@ class Model(Record):
     """GPU memory that it needs; optional if nodes have only `slots`."""
     cache: AnySize = 0.0
     """GPU memory beside `size` while it is loaded, for its server's KV cache and activations. A
-    `cluster` without `reserved` makes it 1 GB, except for adapters and in version 1."""
+    `cluster` without `reserved` or a lowered `job.memory_share` makes it 1 GB, except for
+    adapters and in version 1."""
     rate: Annotated[float, Field(ge=0), Quantity(FREQUENCY)] | None = None
     """Requests per second; by default counted in the `trace`."""
     run_time: Duration = 0.0

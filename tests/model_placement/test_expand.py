@@ -90,6 +90,12 @@ def test_every_resident_server_has_a_cache_and_starts(size, residents, method, t
     assert "may not start" not in caplog.text
 
 
+@pytest.mark.parametrize(("share", "size", "residents"), [(0.5, "12 GB", 2), (1, "24.5 GB", 1)])
+def test_a_lowered_memory_share_already_holds_the_caches(share, size, residents):
+    data = on_one_gpu([{"size": size}] * 2) | {"job": {"memory_share": share}}
+    assert pl.solve(data).plan.resident.sum() == residents
+
+
 def test_a_cache_is_neither_loaded_nor_kept_in_host_memory():
     result = pl.solve(on_one_gpu([{"size": "22.5 GB"}] * 2, host_memory="22.5 GB"))
     assert result.value == pytest.approx(22.5 / 25 / 2)
