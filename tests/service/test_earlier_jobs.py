@@ -9,6 +9,11 @@ from earlier_release import CHAIN, age_rows, of_release
 from serving import FIRST, eventually, refused, served
 
 import planner as pl
+from planner.service import studies
+from planner.service.intake import StudyBody, study_of
+from planner.service.settings import Settings
+from planner.studies.storage.earlier_rows import with_changed_figures
+from planner.studies.storage.registry import Registry
 
 
 def test_an_uploaded_plan_that_is_infeasible_today_opens_but_is_not_exported(client):
@@ -44,3 +49,15 @@ def test_the_list_marks_the_outdated_jobs_after_an_upgrade(tmp_path):
         eventually(lambda: all(client.get(job).json()["verified_by"] for job in jobs))
         assert [client.get(job).json()["outdated"] for job in jobs] == [False, True, True]
         assert client.get(study).json()["headline"].startswith("The study is outdated.")
+
+
+def test_an_opened_case_leaves_the_advice_to_run_its_study_behind(tmp_path, monkeypatch):
+    body = StudyBody(study=1, instance=CHAIN, axes={FIRST: [2]})
+    settings = Settings(data=tmp_path)
+    run = study_of(body, settings).run(1, store=tmp_path / "s.db")
+    stored = with_changed_figures(run[0].row, "Run the study again")
+    monkeypatch.setattr(Registry, "rows", lambda *_: [stored])
+
+    studied = studies.Studied(request=body.model_dump_json(), settings=settings, store=run.store)
+    assert [warning.code for warning in studied.results().warnings] == ["figures-changed"]
+    assert studies.case(studied, 0).row.warnings == ()

@@ -348,6 +348,7 @@ def test_means_of_many_draws_get_no_range(spread, cell):
     sheet = answer_of({"racks": [2, 3]}, rows, seeds=2).sheet()
     assert cells(sheet, "score") == [cell, "500"]
     assert ("percentile" in sheet.for_people().full_title) == (not spread)
+    assert sheet.for_people().full_title.count("; mean over seeds") == 1
 
 
 def test_the_baseline_is_the_value_behind_the_gain():

@@ -26,6 +26,12 @@ def path(write):
     return write([10, 70, 90], axes={"choose": [1, 2, 5]})
 
 
+def test_a_report_puts_the_remarks_of_a_title_below_its_table(write):
+    report = pl.report(pl.study(write([10, 40], methods="draw", seeds=4)).run(1))
+    assert "Mean over seeds." in report
+    assert "; mean over seeds" not in report
+
+
 def test_a_pivot_shows_a_status_where_there_is_no_value(path):
     run = pl.study(path, skip={"numbers[0]": 10, "choose": 1}).run(1)
     head, lines, _ = views.pivot(run.table, "numbers[0]", "choose", None).text()

@@ -14,6 +14,7 @@ from earlier_release import CHAIN, age_rows
 import planner as pl
 from planner.cli.main import main
 from planner.studies.presentation.plots.metric import caveats
+from planner.studies.run import StudyRun
 from planner.studies.storage import earlier_rows
 
 FIRST = "activities[0].duration"
@@ -126,3 +127,16 @@ def test_a_confirmed_row_gains_the_metrics_that_its_release_lacked(stored):
         (row,) = earlier_rows.with_earlier_rows_verified(run[0]._store, [bare], [None], "")
     assert len(row.metrics) > 1
     assert row.metrics == {**run[0].row.metrics, "makespan": 4.5}
+
+
+@pytest.mark.parametrize(("has_changed", "shared_bound"), [(False, 3), (True, 1)])
+def test_a_bound_from_other_catalog_data_is_not_shared(stored, has_changed, shared_bound):
+    study = stored(axes={FIRST: [1]}, methods=["auto", "sgs"])
+    run = study.results()
+    tight = replace(run[0].row, status="feasible", bound=3)
+    loose = replace(run[1].row, status="feasible", bound=1)
+    if has_changed:
+        tight = earlier_rows.with_changed_figures(tight, "Run it again")
+
+    compared = StudyRun(study, [tight, loose], run[0]._store, [run[0]._base], tally=None)
+    assert [case.row.bound for case in compared] == [3, shared_bound]
