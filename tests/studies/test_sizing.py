@@ -84,14 +84,14 @@ def test_a_partly_used_node_has_checkpoint_overhead_and_the_title_lists_prices(p
     job = {**JOB, "overrides": [*JOB["overrides"], *failures], "price": "H100=2,H200=3"}
     run = size("llama-3-8b", "H100:12,H200:8", workers=1, **job).run
     assert all(row.metrics["checkpoint_overhead"] > 0 for row in run.rows)
-    assert "2 per H100-80G, 3 per H200-141G; with checkpoints" in run.decision.table().title
+    assert "2 per H100-80G, 3 per H200-141G; with checkpoints" in run.decision.table().full_title
 
 
 def test_the_title_takes_the_gpu_type_from_the_instance(preloaded_workers):
     job = pl.train("llama-3.2-1b", "A100-80G:1", tokens="1B", price=2, **JOB).result
     axes = {"job.global_batch": [24, 48]}  # No axis names the GPUs.
     run = pl.study(job, axes=axes, choose={"minimise": "cost"}).run(workers=1)
-    assert "; hourly price 2 per A100-80G;" in run.decision.table().title
+    assert "; hourly price 2 per A100-80G;" in run.decision.table().full_title
 
 
 def test_the_study_needs_no_price_deadline_or_tokens():

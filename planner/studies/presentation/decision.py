@@ -289,12 +289,12 @@ class Decision:
             best_first = [*self.eligible, *closest_first, *rows]
             rows = list(dict.fromkeys(best_first))  # Each choice keeps its first position.
 
-        sheet = Sheet(self._title(verdicts), columns, rows)
+        sheet = Sheet(self._title(), columns, rows, remarks=list(self._remarks(verdicts)))
         sheet = replace(sheet, columns=[*columns, *self._baseline_and_plan(sheet.shown_rows())])
-        facts = [("goal", sheet.title)]
+        facts = [("goal", sheet.full_title)]
         if table.failovers:
             facts.append(("failover", running_words(table)))
-        display = replace(sheet, title="", facts=facts)
+        display = replace(sheet, title="", remarks=(), facts=facts)
         if self.choices.adverse_axes:  # A row has the values of its worst case, not of its first.
             display = replace(display, columns=display.columns[1:])
 
@@ -333,21 +333,22 @@ class Decision:
 
         return [verdict(entry.number) for entry in self.cases]
 
-    def _title(self, verdicts: Sequence[str]) -> str:
-        title = ranking.better(self.goal)
-        if self.limits:
-            title += f" to {self.requirement}"
+    def _title(self) -> str:
+        goal = ranking.better(self.goal)
+        return f"{goal} to {self.requirement}" if self.limits else goal
+
+    def _remarks(self, verdicts: Sequence[str]) -> Iterator[str]:
         if error := error_words(*self.compared):
-            title += f"; {error}"
+            yield error
         if "marginal" in verdicts:
-            title += "; marginal: may miss a limit within that"
+            yield "marginal: may miss a limit within that"
         if "undecided" in verdicts:
-            title += "; undecided: the plan misses a limit that no bound rules out"
+            yield "undecided: the plan misses a limit that no bound rules out"
         if self.choices.adverse_axes:
-            title += "; each row shows its worst case"
+            yield "each row shows its worst case"
         if "seed" in self.cases.axes:
-            title += "; mean over seeds"
-        return "; ".join([title, *training.remarks(self.cases)])
+            yield "mean over seeds"
+        yield from training.remarks(self.cases)
 
     def _baseline_and_plan(self, shown_rows: Sequence[int]) -> Iterator[Column]:
         """Yield the baseline in a compared metric, and the plan, of each row's deciding case."""
