@@ -60,18 +60,23 @@ CASES = [
     ("lazy", "floor"),
 ]
 CASES += [case for case in itertools.product(list(QUESTIONS)[:-1], ROWS) if case not in CASES]
+# The default plans meet the usual floor of 0.45, and so need no solver. These floors bind.
+LIMITS = {(name, "floor"): 0.0 for name in ("mixing", "dsgd", "markov")}
+LIMITS["clocks", "floor"] = -1.15
 
 
 @repeated(("name", "row"), CASES, quick=7)
 def test_the_optimum_is_that_of_clarabel_and_the_price_a_finite_difference(name, row):
     instance = question(name)
-    formulation, result = solved(instance, row)
+    limit = LIMITS.get((name, row), 0.1)
+    formulation, result = solved(instance, row, limit)
     assert result.is_optimal
     assert pl.verify(result).ok
     assert result.provenance.solver == "the built-in interior-point method"
-    assert result.value == pytest.approx(solved(instance, row, backend="clarabel")[1].value, 1e-5)
+    _, by_clarabel = solved(instance, row, limit, backend="clarabel")
+    assert result.value == pytest.approx(by_clarabel.value, 1e-5)
 
-    looser, tighter = (solved(instance, row, 0.1 + step)[1].value for step in (1e-3, -1e-3))
+    looser, tighter = (solved(instance, row, limit + step)[1].value for step in (1e-3, -1e-3))
     assert price_of(formulation) == pytest.approx((looser - tighter) / 2e-3, rel=0.01)
 
 
