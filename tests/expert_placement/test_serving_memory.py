@@ -147,12 +147,13 @@ def test_a_server_that_does_not_start_gets_no_advice_on_slots_and_no_flags(tmp_p
 def test_the_verdict_does_not_rule_out_a_documented_deployment():
     # SGLang serves DeepSeek-V3 in BF16 on 32 A100 with `--tp 32`. A GPU then has 40.9 GB of routed
     # experts, 7.1 GB of shared experts, routers and latent projections, and a 32nd of 29 GB.
-    headline = solved(4, "dgx_a100", model={"weight_format": "BF16"}).headline
-    assert headline.endswith(
-        "with attention sharded over 32 GPUs, for which no flags are exported, they would take "
-        "48.9 GB."
-    )
-    assert "sharded" not in solved(1).headline
+    result = solved(4, "dgx_a100", model={"weight_format": "BF16"})
+    assert "does not start: with data-parallel attention," in result.headline
+    assert (
+        "With attention sharded over 32 GPUs, for which no flags are exported, the weights would "
+        "take 48.9 GB."
+    ) in " ".join(str(result).split())
+    assert "sharded" not in str(solved(1))
 
 
 @pytest.mark.parametrize(

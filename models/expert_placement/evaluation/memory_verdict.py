@@ -95,18 +95,19 @@ def _does_not_start(server: Server) -> Shortfall:
         f"{readable(server.memory, SIZE)}, and leave too little memory for activations and the "
         "KV cache"
     )
-    sharded = _with_sharded_attention(server)
-    if sharded.starts:
-        reason += (
-            f"; with attention sharded over {sharded.tensor_parallel} GPUs, for which no flags are "
-            f"exported, they would take {readable(sharded.weights, SIZE)}"
-        )
 
     field = "model.bytes_per_weight"
     message = (
         f"A GPU lacks {readable(server.missing_bytes, SIZE)} at "
         f"`{field}: {server.view.model.bytes_per_weight:g}`, even with the smallest batches."
     )
+    sharded = _with_sharded_attention(server)
+    if sharded.starts:
+        message += (
+            f" With attention sharded over {sharded.tensor_parallel} GPUs, for which no flags are "
+            f"exported, the weights would take {readable(sharded.weights, SIZE)}."
+        )
+
     warning = PlanWarning(code="server-does-not-start", field=field, message=message)
     return Shortfall("The server does not start", reason, warning)
 
