@@ -41,7 +41,9 @@ def seeded(seed):
     if kind == 0:
         workload["tokens_per_pass"] = 64
     elif kind == 1:
-        topology["gpu_memory"] = f"{experts * draw.randint(12, 33)} MB"
+        # The driver alone takes 469 MiB, so the GPUs and experts must have realistic sizes.
+        model["intermediate"] *= 64
+        topology["gpu_memory"] = f"{64 * experts * draw.randint(12, 33)} MB"
     elif kind == 2:
         topology["failed_gpus"] = [draw.randrange(4)]
         data["limits"] = {"slots_per_gpu": experts // 4}
