@@ -54,6 +54,13 @@ def test_an_expression_takes_any_kind_of_number(number):
     assert solve_pulp(problem, run=Run()).objective == pytest.approx(8)
 
 
+def test_an_entry_of_a_numpy_mask_is_a_constant():
+    problem, x, _ = cover()
+    is_allowed = np.array([True, False])
+    problem += x <= is_allowed[0]
+    assert solve_pulp(problem, run=Run()).objective == pytest.approx(7)
+
+
 def test_an_equation_of_variables_from_a_batch_is_a_constraint():
     problem, x, y = cover()
     first, second = problem.add_variable_dicts("own", range(2), 0, 3).values()

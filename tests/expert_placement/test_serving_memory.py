@@ -193,6 +193,12 @@ def test_batches_shrink_before_a_load_is_said_not_to_fit():
     assert_flags_hold_the_requests(view, launched(view)[0])
 
 
+def test_the_layout_changes_before_the_batches_shrink():
+    # Tensor-parallel attention would hold these requests with a smaller prefill chunk.
+    server = server_of(view_of(1, "aws_p5en", requests=146, tokens_per_pass=256))
+    assert (server.tensor_parallel, server.batches.prefill_tokens, server.fits) == (1, 8192, True)
+
+
 def test_a_replica_costs_one_cache_under_tensor_parallelism():
     few, many = (solved(1, "aws_p5en", slots=slots).metrics for slots in (0, 1))
     lost = few["cache_tokens"] - many["cache_tokens"]

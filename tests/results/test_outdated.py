@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+from functools import partial
 
 import numpy as np
 import pytest
@@ -11,12 +12,14 @@ from earlier_release import CHAIN, of_release, with_value
 from launch_plans import job, pipeline
 
 import planner as pl
+from planner.api.result_view import write_result
 from planner.cli.main import main
 from planner.loading.validation.validate import validate
 from planner.results.judge import instance_record
 from planner.results.outdated import as_judged_today
 from planner.results.proof import proof_sentences
 from planner.results.records import Baseline
+from planner.results.writing.text import as_text
 
 GIB = 2**30
 
@@ -68,6 +71,12 @@ def test_every_view_shows_the_value_of_today_and_the_warning(too_short):
     assert "5 periods" in too_short.headline
     for text in (str(too_short), too_short._repr_html_(), str(pl.explain(too_short))):
         assert "Release 0.10.3 recorded" in text
+
+
+def test_the_terminal_lists_the_metrics_that_an_earlier_release_lacked(solved):
+    write_all_metrics = partial(write_result, all_metrics=True)
+    text = as_text(write_all_metrics, of_release(solved, metrics={}))
+    assert re.search(r"busiest resource +crew", text)
 
 
 def test_the_report_says_once_and_above_its_headline_that_a_result_is_outdated(too_short, solved):

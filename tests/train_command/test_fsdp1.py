@@ -246,6 +246,15 @@ def test_edits_keep_llama_factorys_frozen_weights_in_16_bits(tmp_path, size, fsd
 
 
 @exhaustive
+@pytest.mark.parametrize(("group", "strategy"), [(8, "shard_grad_op"), (4, "hybrid_shard_zero2")])
+def test_edits_name_fsdp1s_strategies_that_keep_the_weights_gathered(tmp_path, group, strategy):
+    path = factory_lora(tmp_path, "14B", "full_shard")
+    asked = {"search.sharding": ["gradients"], "search.shard_group": [group]}
+    apply_changes(path, pl.diagnose(path, "A100-80G:2x4", overrides=asked).recommended.changes)
+    assert yaml.safe_load(path.read_text())["fsdp"] == f"{strategy} auto_wrap"
+
+
+@exhaustive
 def test_new_offloading_under_fsdp1_gets_no_sync_each_batch(tmp_path):
     path = factory_lora(tmp_path, "14B", "full_shard")
     offloading = {"job.offload": "optimizer", "job.offload_weights": True}
