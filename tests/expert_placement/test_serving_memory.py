@@ -16,7 +16,6 @@ from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.costs import kv_cache
 from planner.models.expert_placement.costs.layer_time import exchange_time
 from planner.models.expert_placement.costs.memory_fix import memory_fix
-from planner.models.expert_placement.costs.sglang_batches import planned_batches
 from planner.models.expert_placement.costs.sglang_memory import has_headroom, server_of
 from planner.models.expert_placement.evaluation.memory_verdict import shortfall_of
 from planner.models.expert_placement.input.engine_support import FAMILIES, family_of
@@ -197,6 +196,17 @@ def test_the_layout_changes_before_the_batches_shrink():
     # Tensor-parallel attention would hold these requests with a smaller prefill chunk.
     server = server_of(view_of(1, "aws_p5en", requests=146, tokens_per_pass=256))
     assert (server.tensor_parallel, server.batches.prefill_tokens, server.fits) == (1, 8192, True)
+
+
+def test_a_load_that_is_too_large_does_not_starve_the_cache():
+    server = server_of(on_one_node("H100", 1, "BF16", requests=64))
+    assert (server.fits, server.cache_requests) == (False, 40960 // 4096)
+
+
+def test_a_tight_server_raises_its_share_before_it_halves_its_batches():
+    server = server_of(view_of(2, name="glm-5", model={"weight_format": "FP8"}))
+    assert server.batches.prefill_tokens == 8192
+    assert server.tokens_per_cache == pytest.approx(40960, rel=0.005)
 
 
 def test_a_replica_costs_one_cache_under_tensor_parallelism():
@@ -451,12 +461,15 @@ def assert_never_falls(views):
         # For stated requests, the cache grows only until it holds them.
         held = server.held_share if server.view.fields.workload.requests else server.cache_requests
         layout = (server.tensor_parallel > 1, server.batches.uses_deepep)
-        if not server.view.fields.workload.requests:
-            # Without a load, a GPU that affords the planned batches gives them the memory.
-            planned = next(planned_batches(server.view, server.batches.attention_ranks))
-            layout += (server.batches == planned or server.batches,)
         assert held >= best.get(layout, 0)
         best[layout] = held
+
+
+@pytest.mark.parametrize("requests", [None, 16, 64])
+def test_a_gpu_that_affords_larger_batches_never_holds_fewer(requests):
+    view = on_one_node("H100", 1, "BF16", requests=requests)
+    sizes = [quarters * GB / 4 for quarters in range(4 * 70, 4 * 100)]
+    assert_never_falls(with_changes(view, "topology", gpu_memory=size) for size in sizes)
 
 
 @pytest.mark.parametrize("seed", range(6))

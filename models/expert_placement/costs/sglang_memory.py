@@ -39,6 +39,9 @@ CACHE_MARGIN = 0.05
 """The part of the capacity that a load may not use, as the estimate can be that much too high."""
 ADMISSION_TOKENS = 512
 """What a server that only decodes keeps free for each request (`--num-reserved-decode-tokens`)."""
+WANTED_TOKENS = 40_960
+"""What smaller batches make room for in each cache, if no load is stated or it cannot be held. It
+is a tuning value: one request of Qwen3's maximum length."""
 
 _ASSUMED_MEMORY = 80e9
 _DRIVER_SHARE = 0.005
@@ -82,7 +85,7 @@ class Server:
     @property
     def missing_bytes(self) -> float:
         """What a GPU lacks for the smallest useful cache."""
-        return max(_MIN_CACHE_SHARE * self.memory - self.cache_bytes, 0)
+        return max(_min_bytes(self) - self.cache_bytes, 0)
 
     @property
     def starts(self) -> bool:
@@ -166,13 +169,17 @@ def server_of(view: View, expert_memory: object = None) -> Server:
         for batches in planned_batches(view, max(view.gpus // degree, 1)):
             planned.append(_largest_server(view, degree, weights, batches))
 
-    # Smaller batches leave more memory, but cost throughput, so they are the last resort.
-    for server in chain(planned, *map(_with_halved_batches, planned)):
-        if server.fits:
-            return _with_share(server)
+    if _has_no_load(planned[0]):
+        sufficient = (each for each in planned if each.cache_bytes >= _wanted_bytes(each))
+    else:
+        # Smaller batches leave more memory, but cost throughput, so they are the last resort.
+        candidates = chain(planned, *map(_with_halved_batches, planned))
+        sufficient = (each for each in candidates if each.fits)
+    if server := next(sufficient, None):
+        return _with_share(server)
 
-    unfit = map(_just_starting, planned)
-    return max(unfit, key=lambda each: (each.starts, each.held_share, -each.missing_bytes))
+    tight = map(_with_small_cache, planned)
+    return max(tight, key=lambda each: (each.starts, each.held_share, -each.missing_bytes))
 
 
 def has_headroom(view: View) -> bool:
@@ -210,13 +217,23 @@ def _largest_server(view: View, tensor_parallel: int, weights: float, batches: B
     )
 
 
+def _has_no_load(server: Server) -> bool:
+    """Return whether the cache's capacity is known, but no load says how much it must hold."""
+    workload = server.view.fields.workload
+    has_pass = workload.phase == "prefill" and workload.tokens_per_pass
+    return server.token_bytes is not None and not (workload.running_requests or has_pass)
+
+
 def _with_share(largest: Server) -> Server:
     """Lower the share to the usual one, or as far towards it as the load allows."""
-    lowest = max(_min_share(largest), USUAL_SHARE)
+    min_share = _share_for(largest, _min_bytes(largest))
+    lowest = max(min_share, USUAL_SHARE)
     if not largest.view.fields.workload.running_requests or largest.cache_requests is None:
         # The reserve omits images and long contexts. So beyond the usual share, a cache of unknown
         # need gets only half of the spare memory.
-        lowest = max(lowest, (_min_share(largest) + largest.share) / 2)
+        lowest = max(lowest, (min_share + largest.share) / 2)
+    if _has_no_load(largest):
+        lowest = max(lowest, _share_for(largest, _wanted_bytes(largest)))
 
     def server_at(step: int) -> Server:
         return replace(largest, share=min(step / _SHARE_STEPS, largest.share))
@@ -234,18 +251,21 @@ def _with_halved_batches(server: Server) -> Iterator[Server]:
         yield server
 
 
-def _just_starting(server: Server) -> Server:
-    """Halve the batches until the server starts, or return it with the smallest ones."""
-    if server.starts:
-        return server
+def _with_small_cache(planned: Server) -> Server:
+    """Halve the batches until the cache has `WANTED_TOKENS`, or else until the server starts.
 
-    for smaller in _with_halved_batches(server):
-        server = smaller
-        if server.starts:
-            break
+    The cache gets no more than that, or it would shrink on a GPU that affords larger batches.
+    """
+    smaller = list(_with_halved_batches(planned))
+    for cache_bytes in (_wanted_bytes(planned), _min_bytes(planned)):
+        if planned.cache_bytes >= cache_bytes:
+            return planned
 
-    # The cache gains nothing here, or a smaller GPU could miss a load by less than a larger one.
-    return replace(server, share=min(_min_share(server), server.share))
+        for server in smaller:
+            if server.cache_bytes >= cache_bytes:
+                return replace(server, share=min(_share_for(server, cache_bytes), server.share))
+
+    return smaller[-1] if smaller else planned
 
 
 def _free_memory(memory: float) -> float:
@@ -255,8 +275,17 @@ def _free_memory(memory: float) -> float:
     return memory - driver - context
 
 
-def _min_share(server: Server) -> float:
-    share = (server.weights + _MIN_CACHE_SHARE * server.memory) / _free_memory(server.memory)
+def _min_bytes(server: Server) -> float:
+    return _MIN_CACHE_SHARE * server.memory
+
+
+def _wanted_bytes(server: Server) -> float:
+    return max(WANTED_TOKENS * (server.token_bytes or 0), _min_bytes(server))
+
+
+def _share_for(server: Server, cache_bytes: float) -> float:
+    """Return the lowest share that leaves these bytes to the cache."""
+    share = (server.weights + cache_bytes) / _free_memory(server.memory)
     return math.ceil(_SHARE_STEPS * share) / _SHARE_STEPS
 
 
