@@ -205,6 +205,7 @@ def check_cases(program, cases, worker, run_worker, tmp_path):
         assert "error" not in report, f"{case.script}\n{report['error']}"
         assert (report["processes"], report["batch"]) == (4 * case.nodes, case.batch), case.script
         assert report["backend"] != "ddp", case.script
+        assert not report.get("loads_onto_gpu"), case.script
         assert tuple(report.get("offloaded", ())) == case.offloaded, case.script
 
 

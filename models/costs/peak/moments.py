@@ -51,11 +51,21 @@ def _moments(step: TrainingStep) -> Moments:
     moments: Moments = [(name, Memory.total([resident, memory])) for name, memory in in_passes]
     moments.append(("update", _with_buffers(update, _optimizer_copy(step))))
 
-    recipe = step.layout.recipe
-    if step.layout.uses_trainer_fsdp and recipe.is_quantised and not recipe.sharded_loading:
-        # The whole model is quantised before it is sharded.
-        moments.append(("loading", Memory(weights=step.unsharded_weights)))
+    if step.layout.uses_trainer_fsdp:
+        moments.append(("loading", Memory(weights=_loaded_bytes(step))))
     return moments
+
+
+def _loaded_bytes(step: TrainingStep) -> Values:
+    """Return the bytes of the weights that a GPU holds before FSDP shards them."""
+    recipe = step.layout.recipe
+    if recipe.is_quantised:  # The whole model is quantised before it is sharded.
+        return 0.0 if recipe.sharded_loading else step.unsharded_weights
+    if not recipe.gpu_loading:
+        return 0.0
+
+    widening = (MASTER_BYTES - COMPUTED_BYTES) * step.trained_parameters
+    return step.unsharded_weights + only_if(recipe.gpu_loading == "fp32", widening)
 
 
 def _encoder_bytes(step: TrainingStep) -> Values:

@@ -56,6 +56,7 @@ OTHER_VALUES = {
     "quantised_experts": True,
     "sharded_loading": True,
     "loss_scaling": True,
+    "gpu_loading": "fp32",
     "wide_adapters": True,
     "wide_frozen_weights": True,
     "fsdp2_widens_frozen": True,
@@ -94,6 +95,7 @@ NO_SETTING = {
 EVERYWHERE = {
     "wide_adapters": "the export says that TRL casts them, which needs less memory",
     "wide_frozen_weights": "applies only to LoRA in Trainer, where the export writes `dtype`",
+    "gpu_loading": "describes LLaMA-Factory; the exports load the model on the host",
     "fsdp2_widens_frozen": "describes the installed packages",
     "wide_moments": "applies only to 16-bit weights, where the export writes `optim`",
     "efficient_attention": "applies only without `flash_attention`",

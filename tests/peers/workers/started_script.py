@@ -5,6 +5,7 @@ node. The real launcher decides the processes. The first of them is then played 
 process group that does not communicate, and with a tiny model in place of the named one.
 """
 
+import copy
 import importlib
 import json
 import os
@@ -175,11 +176,17 @@ def check_swift(entry, words, visible):
 
 def check_factory(entry, words, visible):
     from llamafactory.hparams import parser
+    from llamafactory.model.patcher import patch_config
 
     parser.is_torch_bf16_gpu_available = lambda: True
     parser._check_extra_dependencies = lambda *_: None
     sys.argv = [entry, *words]
-    return trainer_report(parser.get_train_args()[2])
+    model_arguments, _, arguments, *_ = parser.get_train_args()
+
+    # With a device map, `from_pretrained` puts the whole model on the rank's GPU.
+    loading = {}
+    patch_config(copy.deepcopy(TINY), None, model_arguments, loading, is_trainable=True)
+    return trainer_report(arguments) | {"loads_onto_gpu": "device_map" in loading}
 
 
 def check_trl(entry, words, visible):

@@ -132,17 +132,19 @@ def _overflow(findings: Findings, excess: float) -> Overflow:
     peak = figure(current, "peak_memory")
 
     # Each stage needs `headroom` for the uneven routing that the job states.
-    expert_load = training_instance(current).view.training.expert_load
+    job = training_instance(current).view.training
+    expert_load = job.expert_load
     needed = max(stage.memory + stage.headroom for stage in stages) if expert_load else peak
 
     # Activations and logits are predicted for the longest sequence, and shrink with shorter ones.
     sizes = stages[0].breakdown
     is_due_to_length = sizes is not None and bool(excess < sizes.activations + sizes.logits)
+    loader = "transformers 5.27" if job.is_quantised else "each GPU"
     return Overflow(
         excess=excess,
         needed=needed,
         is_certain=excess > MEMORY_ERROR * peak,
-        is_at_loading=stages[0].peak_moment == "loading",
+        loader=loader if stages[0].peak_moment == "loading" else None,
         short_samples_may_fit=is_due_to_length and _may_have_short_samples(findings),
         expert_load=expert_load,
     )
@@ -163,7 +165,7 @@ def _suggests_shorter_sequence(fit: Fit, advice: Advice, overflow: Overflow | No
         return False
     if fit is Fit.DEPENDS_ON_CODE:
         return True
-    return fit in (Fit.FAILS, Fit.FAILS_BUT_LOGGED) and not overflow.is_at_loading
+    return fit in (Fit.FAILS, Fit.FAILS_BUT_LOGGED) and not overflow.loader
 
 
 def _gain(findings: Findings) -> Gain | None:

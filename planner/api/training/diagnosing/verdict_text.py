@@ -252,9 +252,9 @@ def _failure(verdict: Verdict) -> str:
         return f"cannot run: {verdict.broken_rule}"
 
     fails = "does not fit" if overflow.is_certain else "may run out of memory"
-    if overflow.is_at_loading:
+    if overflow.loader:
         peak = cast("Memory", verdict.memory).peak
-        return f"{fails} while transformers 5.27 loads the model, which takes {_gib(peak)} GiB"
+        return f"{fails} while {overflow.loader} loads the model, which takes {_gib(peak)} GiB"
 
     if overflow.short_samples_may_fit:
         fails += _AT_FULL_LENGTH

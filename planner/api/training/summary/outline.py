@@ -142,7 +142,8 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
 
     `summary.enough` is the fewest GPUs with which a plan was found, or `None`.
     """
-    if closest and closest.stages[0].peak_moment == "loading":
+    is_quantised = closest is not None and closest.view.training.is_quantised
+    if closest and is_quantised and closest.stages[0].peak_moment == "loading":
         yield (
             "no plan",
             "In TRL, each GPU loads the whole 4-bit model before it is sharded, so more GPUs do "

@@ -227,6 +227,8 @@ def _memory_savings(recipe: Job) -> dict[str, Any]:
     savings: dict[str, Any] = {}
     if not recipe.fsdp_wrap:
         savings["fsdp_wrap"] = True
+    if recipe.gpu_loading:
+        savings["gpu_loading"] = None
     if recipe.wide_frozen_weights:
         savings["wide_frozen_weights"] = False
     if recipe.fsdp_version == 2 and not recipe.sync_each_batch:  # FSDP1 has `fallback_jobs`.

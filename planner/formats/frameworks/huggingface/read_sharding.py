@@ -154,6 +154,8 @@ def fsdp_fields(settings: Settings, job: dict[str, Any], sharding: Sharding) -> 
         fields |= {"offload_weights": True, "offload": "optimizer"}
     if not fsdp.wraps:
         fields["fsdp_wrap"] = False
+    if job.get("frozen_precision", "bf16") == "bf16" and _loads_onto_gpus(settings):
+        fields["gpu_loading"] = "bf16" if settings.is_on("half_weights") else "fp32"
     if fsdp.version == 2:
         return fields
 
@@ -168,6 +170,18 @@ def fsdp_fields(settings: Settings, job: dict[str, Any], sharding: Sharding) -> 
             "in 5.27, each GPU first holds all 4-bit weights"
         )
     return fields
+
+
+def _loads_onto_gpus(settings: Settings) -> bool:
+    """Return whether the program puts the whole model on each GPU before FSDP shards it."""
+    is_switched_off = settings.value_for("gpu_loading") and not settings.is_on("gpu_loading")
+    if "gpu_loading" not in settings.roles or is_switched_off:
+        return False
+
+    # Only Accelerate's launcher sets both variables by which the program recognises FSDP in time.
+    is_launched_for_fsdp = settings.value_for("backend") == "FSDP"
+    launcher_declines = settings.matching(r"accelerate\..*cpu_ram_efficient_loading=(false|no)")
+    return not is_launched_for_fsdp or bool(launcher_declines)
 
 
 def fsdp2_doubles_weights(recipe: Recipe) -> bool:

@@ -45,6 +45,7 @@ class Speller:
         edits |= backend_edits(settings, self.file_layout, layout)
         edits |= feature_edits(settings, self.file_layout, setup)
         edits |= adapter_edits(settings, self.file_layout, setup)
+        edits |= self._loading(layout, is_fsdp_replaced=bool(edits.get("fsdp")))
         edits |= self._weights(layout)
         edits |= self._optimizer(layout)
         edits |= self._checkpointing(layout, is_fsdp_replaced="fsdp_config" in edits)
@@ -142,6 +143,18 @@ class Speller:
         if may_spoil and accumulates:  # Only an older release would run FSDP1, so rule that out.
             edits[settings.name_for("fsdp_version")] = 2
         return edits
+
+    def _loading(self, layout: Layout, *, is_fsdp_replaced: bool) -> Edits:
+        """Keep the model on the host until FSDP shards it, if the program would not do so."""
+        if "gpu_loading" not in self.settings.roles or backend_of(layout) != "fsdp":
+            return {}
+        if layout.recipe.gpu_loading or layout.recipe.is_quantised:
+            return {}
+
+        # New settings of FSDP replace those of the launcher, which could have kept it there.
+        if is_fsdp_replaced or self.file_layout.recipe.gpu_loading:
+            return {self.settings.name_for("gpu_loading"): False}
+        return {}
 
     def _weights(self, layout: Layout) -> Edits:
         """Keep the planned width of the weights, which also depends on the back end."""
