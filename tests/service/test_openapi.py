@@ -51,15 +51,28 @@ def test_no_two_schemas_would_generate_the_same_class(client):
     assert [title for title, count in titles.items() if count > 1] == []
 
 
+def check_with_schemathesis(client, folder, phases, configuration):
+    (folder / "schemathesis.toml").write_text(configuration)
+    words = [f"--phases={phases}", "--max-examples=15", "--request-timeout=60", "--seed=1"]
+    run = [sys.executable, "-c", "from schemathesis.cli import schemathesis as s; s()", "run"]
+    run += [f"{client.url}/v1/openapi.json", *words, "--suppress-health-check=too_slow"]
+    done = subprocess.run(
+        [*run, "--no-color"], cwd=folder, capture_output=True, text=True, check=False
+    )
+    sys.stdout.write(done.stdout + done.stderr)
+    assert done.returncode == 0
+
+
 @pytest.mark.slow
-def test_schemathesis_has_no_finding(client, tmp_path):
+def test_schemathesis_has_no_finding_in_single_requests(client, tmp_path):
     study = client.start("studies", study=1, instance=CHAIN, axes={FIRST: [1, 2]})
     jobs = {"solves": client.start(instance=CHAIN), "studies": study}
     known = (OF_A_JOB.format(route, client.ended(job)["id"]) for route, job in jobs.items())
-    (tmp_path / "schemathesis.toml").write_text(CONFIGURATION + "".join(known))
-    words = ["--max-examples=15", "--request-timeout=60", "--seed=1", "--no-color"]
-    run = [sys.executable, "-c", "from schemathesis.cli import schemathesis as s; s()", "run"]
-    run += [f"{client.url}/v1/openapi.json", *words, "--suppress-health-check=too_slow"]
-    done = subprocess.run(run, cwd=tmp_path, capture_output=True, text=True, check=False)
-    sys.stdout.write(done.stdout + done.stderr)
-    assert done.returncode == 0
+    configuration = CONFIGURATION + "".join(known)
+    check_with_schemathesis(client, tmp_path, "examples,coverage,fuzzing", configuration)
+
+
+@pytest.mark.slow
+def test_schemathesis_has_no_finding_in_sequences_of_requests(client, tmp_path):
+    # A configured id would replace that of the job which the sequence has just created.
+    check_with_schemathesis(client, tmp_path, "stateful", CONFIGURATION)
