@@ -398,6 +398,16 @@ def test_lanes_are_sized_for_the_shrinking_burst():
     assert result.metrics["delivered_rate"] == pytest.approx([2 * 0.531 / 0.01])
 
 
+@pytest.mark.parametrize(("rejected", "success"), [([], [0.51, 0.531]), ([0], [0.531, 0.531])])
+def test_a_link_of_several_demands_is_sized_as_if_its_burst_did_not_shrink(rejected, success):
+    """Both demands cross the first link, where two attempts then give 1 - 0.7 x 0.7."""
+    attempt = ATTEMPT | {"recovery": "0 s"}
+    data = network(["ab", "bc"], [("ab", 10), ("ac", 10)], 2, "timetable", attempt=attempt)
+    view = pl.load(data | {"limits": {"lanes": 2, "without_lanes": rejected}}).view
+    found = [settings[0].success_in(2, view.slot) for settings in view.network.settings]
+    assert found == pytest.approx(success)
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_fitted_generations_are_the_shortest_that_reach_their_success(seed):
     rng = np.random.default_rng(seed)

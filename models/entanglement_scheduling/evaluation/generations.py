@@ -2,7 +2,7 @@
 
 `LinkSetting.success_in` both sizes and predicts. The search does not know the timetable yet, so it
 sizes the lanes for memories that have not rested, in the largest burst that the qubits and
-`limits.lanes` allow.
+`limits.lanes` allow. On a link that several demands may cross, that burst does not shrink.
 
 Predictions use what the timetable shows. Only generations that start in the same slot form a burst,
 and memories that have rested need not recover first.
