@@ -166,9 +166,16 @@ def test_a_port_of_deepep_keeps_its_own_runner():
 
 
 def test_large_weights_raise_the_memory_share():
-    """They take 129 of 151 GB, and the batches 12. The cache gets half of the rest."""
+    """They need a share of 0.8183, and the batches leave 0.91. The cache gets half of the rest."""
+    flags, _ = launched(question("deepseek-v3", 2, "H200", 16))
+    assert flags["mem-fraction-static"] == "0.8642"
+
+
+def test_smaller_batches_make_room_for_one_long_request():
+    """Of 147.0 GB that are free, the weights take 131.16, and 40,960 tokens take 4.10."""
     flags, _ = launched(question("glm-5", 2, "H200", 16))
-    assert flags["mem-fraction-static"] == "0.9088"
+    assert flags["mem-fraction-static"] == "0.9202"
+    assert flags["max-running-requests"] == str(16 * 32)
 
 
 def test_an_unknown_gpu_is_assumed_to_hold_the_weights():
