@@ -47,10 +47,8 @@ FORMAT = Format(
 )
 
 _PACKING = "Examples are packed whole and kept apart; any beyond max_length are truncated."
-_KERNEL = (
-    "FlashAttention is fetched from the Hub unless flash-attn is installed.\n"
-    "For a trial without a GPU, add --use_cpu --attn_implementation sdpa"
-)
+_KERNEL = "FlashAttention is fetched from the Hub unless flash-attn is installed."
+_CPU_TRIAL = "For a trial without a GPU, add --use_cpu --attn_implementation sdpa"
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
@@ -79,10 +77,12 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     config |= {"output_dir": "sft_output", "learning_rate": 2e-4 if job.recipe.adapter else 2e-5}
     config |= job.arguments() | _distribution(job)
 
-    notes = [
-        f"Install: pip install {shlex.join(_packages(job, config))}",
-        job.start(_command(job, path, model, dataset), "--node_rank", "--master_addr"),
-    ]
+    notes = [f"Install: pip install {shlex.join(_packages(job, config))}"]
+    packing_kernels = _packing_kernels(job) if config["packing"] else []
+    if packing_kernels:
+        # They have no wheels, and must be compiled for the PyTorch that is installed by then.
+        notes.append(f"Then: pip install --no-build-isolation {shlex.join(packing_kernels)}")
+    notes.append(job.start(_command(job, path, model, dataset), "--node_rank", "--master_addr"))
     for rank, node in enumerate(job.nodes):
         if len(node) != len(job.nodes[0]):
             notes.append(f"On node {rank}, add --nproc_per_node {len(node)}")
@@ -90,6 +90,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         notes.append(f"It trains {model}; for another checkpoint, export with the option `model`.")
     if config["attn_implementation"] == "flash_attention_2":
         notes.append(_KERNEL)
+        notes.append(f"{_CPU_TRIAL} --packing false" if packing_kernels else _CPU_TRIAL)
     if config["packing"]:
         notes.append(_PACKING)
     return job.write(path, config, notes)
@@ -147,3 +148,12 @@ def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
         "flash_linear_attention": has_deltanet,  # Otherwise these layers run as Python loops.
     }
     return ["trl~=1.20", "transformers~=5.27", *(name for name in needed if needed[name])]
+
+
+def _packing_kernels(job: TrainerJob) -> list[str]:
+    """Return the packages without which Transformers refuses packed examples for this model."""
+    if job.model.mamba_layers:
+        return ["causal-conv1d", "mamba-ssm"]
+    if job.model.linear_attention_layers:
+        return ["causal-conv1d"]
+    return []

@@ -255,6 +255,27 @@ def test_image_processors_and_deltanet_get_their_packages(export):
     assert "flash_linear_attention" in export(trained("qwen3.5-27b", **LORA))[1]
 
 
+@repeated(
+    ("model", "kernels"),
+    [("qwen3.5-2b", "causal-conv1d"), ("nemotron-3-nano", "causal-conv1d mamba-ssm")],
+    quick=1,
+    in_ci=ALL,
+)
+def test_packed_recurrent_layers_get_the_kernels_that_keep_examples_apart(export, model, kernels):
+    """Without them, Transformers 5.27 raises a `ValueError` in the first step, also on a CPU."""
+    config, notes = export(trained(model, **LORA))
+    assert config["packing"]
+    assert f"pip install --no-build-isolation {kernels} Start" in notes
+    assert "--use_cpu --attn_implementation sdpa --packing false" in notes
+
+
+def test_padded_recurrent_layers_need_no_compiled_kernels(export):
+    config, notes = export(trained("qwen3.5-2b", mean_sequence=300, **LORA))
+    assert not config["packing"]
+    assert "causal-conv1d" not in notes
+    assert "--packing" not in notes
+
+
 @repeated("framework", ["transformers", "deepspeed"], quick=["transformers"], in_ci=ALL)
 def test_gpus_without_bf16_train_in_fp16(export, framework):
     result = trained("llama-3.2-1b", "T4:2", framework=framework, flash_attention=False, **LORA)
