@@ -35,6 +35,7 @@ from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
 from planner.results.wording import GIVEN
 from planner.solvers.contract import Answer, Run
+from planner.solvers.engines.ownership import claim_variables
 from planner.solvers.engines.snapshots import snapshot
 from planner.solvers.formulation import Builder
 from planner.solvers.shadow_prices import rows_of
@@ -129,6 +130,8 @@ def formulate(
         # The argument is the model's objective value, which is not known yet.
         for warning in built.warnings(None):
             log.warning("%s", warning.message)
+
+    claim_variables(built.library, built.model)
 
     # Record the model as it was built, so that `Formulation.solve` can tell what the user changes.
     origin = Origin(

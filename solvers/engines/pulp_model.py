@@ -4,12 +4,13 @@ Every model is a `Problem`, so this module is the first to import PuLP.
 
 PuLP keeps a model in native code, and makes a new Python object whenever a variable or a constraint
 (a row) is read from it. They are therefore identified by their attribute `id`, which numbers them
-within one problem, and never by `id(...)` or `is`. PuLP does not notice if an expression mixes the
-variables of two problems, so a problem that is derived from another must be a `Subproblem`.
+within one problem, and never by `id(...)` or `is`. An expression cannot mix the variables of two
+problems, so a problem that is derived from another must be a `Subproblem`.
 """
 
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from decimal import Decimal
 from numbers import Real
 from types import ModuleType
@@ -17,8 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from planner.models.base.errors import CapabilityError
 from planner.solvers.engines import cp_model
 from planner.solvers.engines.names import name_of
+from planner.solvers.engines.ownership import FOREIGN_VARIABLE
 
 _DRIVER_MODULES = (
     "clarabel",
@@ -78,6 +81,56 @@ def _equation(variable: Any, other: object) -> Any:
 pulp.core.lp_affine_expression._is_numeric_scalar = _is_constant
 pulp.LpVariable.__eq__ = _equation
 
+_unchecked_add = pulp.LpAffineExpression._add_in_place
+_unchecked_from_list = pulp.LpAffineExpression.from_list
+
+
+def _add_in_place(expression: Any, other: Any, sign: int = 1) -> Any:
+    """Add to an expression; raises `CapabilityError` for a variable of another problem."""
+    if isinstance(other, pulp.LpVariable):
+        # PuLP compares the problems of two expressions, but not that of a single variable.
+        other = pulp.LpAffineExpression.from_variable(other)
+    elif not isinstance(other, pulp.LpAffineExpression):
+        return _unchecked_add(expression, other, sign)
+
+    try:
+        return _unchecked_add(expression, other, sign)
+    except ValueError as error:
+        raise CapabilityError(FOREIGN_VARIABLE) from error
+
+
+def _add_term(expression: Any, key: Any, value: float) -> None:
+    """Add the variable `key` with the coefficient `value`."""
+    expression.addInPlace(weighted_sum([(key, value)]))
+
+
+def _set_term(expression: Any, key: Any, value: float) -> None:
+    """Give the variable `key` the coefficient `value`."""
+    expression.addterm(key, value - expression[key])
+
+
+def _from_list(pairs: Iterable[Any], constant: float = 0.0, name: str | None = None) -> Any:
+    """Return the expression with these pairs of a variable and its coefficient, of one problem."""
+    pairs = list(pairs)
+    problems = {key._var.model_identity() for key, _ in pairs if isinstance(key, pulp.LpVariable)}
+    if len(problems) > 1:
+        raise CapabilityError(FOREIGN_VARIABLE)
+    return _unchecked_from_list(pairs, constant, name)
+
+
+def _from_dict(terms: Mapping[Any, float], constant: float = 0.0, name: str | None = None) -> Any:
+    """Return the expression with these coefficients by variable, of one problem."""
+    return _from_list(terms.items(), constant, name)
+
+
+# PuLP 4 keeps only the number of a variable that joins an expression, so that one of another
+# problem would silently become a different variable. These are all the ways in which one can join.
+pulp.LpAffineExpression._add_in_place = _add_in_place
+pulp.LpAffineExpression.addterm = _add_term
+pulp.LpAffineExpression.__setitem__ = _set_term
+pulp.LpAffineExpression.from_list = staticmethod(_from_list)
+pulp.LpAffineExpression.from_dict = staticmethod(_from_dict)
+
 
 class Variable(pulp.LpVariable):
     """A variable that keeps its problem alive; PuLP's own is unusable once that is collected."""
@@ -87,8 +140,84 @@ class Variable(pulp.LpVariable):
         self._problem = problem
 
 
+class _Objective(pulp.LpAffineExpression):
+    """A problem's objective. PuLP returns a copy, whereas edits of this one reach the problem.
+
+    Once the problem has been given another objective, this is an ordinary expression.
+    """
+
+    def __init__(self, native: Any, problem: "Problem") -> None:
+        super().__init__(native)
+        self._problem = problem
+        self._number = problem.objectives_set
+
+    def is_objective_of(self, problem: "Problem") -> bool:
+        """Return whether this is a problem's current objective."""
+        return problem is self._problem and self._number == problem.objectives_set
+
+    @contextmanager
+    def _editing(self) -> Iterator[Any]:
+        """Yield a plain expression to edit, and store the result here and in the problem."""
+        if not self.is_objective_of(self._problem):
+            yield pulp.LpAffineExpression(self._expr)
+            return
+
+        # The objective may have been edited through another reference since this one was read.
+        native = self._problem.toRustModel()
+        edited = pulp.LpAffineExpression(native.get_objective())
+        yield edited
+
+        self._problem.require_own(edited)
+        native.set_objective(edited._expr)
+        self._expr = edited._expr
+
+    def _add_in_place(self, other: Any, sign: int = 1) -> Any:
+        """Add to the objective, as `+=`, `-=`, `addInPlace`, `subInPlace` and `addterm` do."""
+        with self._editing() as edited:
+            edited._add_in_place(other, sign)
+        return self
+
+    def __setitem__(self, key: Any, value: float) -> None:
+        with self._editing() as edited:
+            edited[key] = value
+
+    @property
+    def constant(self) -> float:
+        """The term without a variable."""
+        return float(self._expr.constant)
+
+    @constant.setter
+    def constant(self, value: float) -> None:
+        with self._editing() as edited:
+            edited.constant = value
+
+
 class Problem(pulp.LpProblem):
-    """A PuLP problem whose `add_variable` returns a `Variable`."""
+    """A PuLP problem with `Variable`s, and an objective that can be edited in place."""
+
+    objectives_set = 0
+    """How often the objective has been replaced."""
+
+    @property
+    def objective(self) -> Any:
+        """The objective as an expression, or `None`."""
+        native = self.toRustModel().get_objective()
+        return None if native is None else _Objective(native, self)
+
+    @objective.setter
+    def objective(self, value: Any) -> None:
+        self.require_own(value)
+        pulp.LpProblem.objective.fset(self, value)
+
+        # `problem.objective += x` also ends here, and replaces nothing.
+        if not (isinstance(value, _Objective) and value.is_objective_of(self)):
+            self.objectives_set += 1
+
+    def require_own(self, expression: Any) -> None:
+        """Raise `CapabilityError` if an expression has the variables of another problem."""
+        native = self.toRustModel()
+        if native.num_variables:  # Only the variables of one problem can be summed.
+            pulp.lpSum([pulp.LpVariable(native.get_variable(0)), expression])
 
     def add_variable(self, *args: Any, **kwargs: Any) -> Variable:
         """Create a variable, with the arguments of PuLP's method."""
@@ -209,4 +338,5 @@ def substituted(problem: Any, fixed: Sequence[tuple[Any, float]] = ()) -> Subpro
 
 def weighted_sum(terms: Iterable[tuple[Any, float]], constant: float = 0.0) -> Any:
     """Return the expression with these pairs of a variable and its coefficient."""
-    return pulp.LpAffineExpression.from_list(terms, constant)
+    # Our builders pass the variables of one problem, so large models are spared the check.
+    return _unchecked_from_list(terms, constant)
