@@ -32,6 +32,8 @@ class Route:
     """Bytes per second; infinite where there is none."""
     latency: float
     """Seconds, one way."""
+    is_latency_stated: bool
+    """Whether a link or a NIC gives a latency; if not, `latency` is that within one site."""
 
     @property
     def notes(self) -> list[str]:
@@ -118,7 +120,9 @@ def route_between(cluster: Cluster, one: Pool, other: Pool) -> Route | None:
 
         link_latency = max((link.latency for link in links), default=0.0)
         latency = max(nic.one_way_latency, other_nic.one_way_latency) + link_latency
-        routes.append(Route((network, other_network), bandwidth, trunk, latency))
+        is_on_link = any("latency" in link.model_fields_set for link in links)
+        is_stated = is_on_link or nic.latency is not None or other_nic.latency is not None
+        routes.append(Route((network, other_network), bandwidth, trunk, latency, is_stated))
 
     return max(routes, key=lambda route: (route.bandwidth, -route.latency), default=None)
 

@@ -9,7 +9,7 @@ This runs before validation: `given` is the user's raw input, and its values ove
 """
 
 import itertools
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -27,8 +27,9 @@ from planner.models.descriptions.expansion import (
 )
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.node_network import Network, fastest_network
-from planner.models.descriptions.routes import route_between
+from planner.models.descriptions.routes import Route, route_between
 from planner.models.descriptions.transformer import Transformer
+from planner.models.wan_training.instance import USUAL_LATENCY
 from planner.models.wan_training.site_step import RECIPE_FIELDS, site_step_seconds
 
 
@@ -194,11 +195,7 @@ def _link(
             raise ExpansionError("cluster.pools", message, fix)
     expansion.notes += [note for route in routes.values() for note in route.notes]
 
-    # The latency is the time of an empty all-reduce, which goes round the ring twice. Each round
-    # waits for the longest hop; as the ring is not chosen yet, assume the longest of all routes.
-    longest_hop = max(route.latency for route in routes.values())
-    latency = 2 * ring_seconds(size=0.0, members=len(pools), rate=1.0, latency=longest_hop)
-    link: dict[str, Any] = {"latency": quantity(latency, DURATION)}
+    link = _latency(expansion, routes.values(), len(pools), given)
 
     # Bandwidths that the user gives replace those of the routes.
     if given_at(given, "link.between") is not None:
@@ -216,3 +213,26 @@ def _link(
         for (a, b), route in routes.items()
     ]
     return link | {"between": between}
+
+
+def _latency(
+    expansion: Expansion, routes: Collection[Route], sites: int, given: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return `latency` as a field of `link`, or no field if the problem's default applies."""
+    # The latency is the time of an empty all-reduce, which goes round the ring twice. Each round
+    # waits for the longest hop; as the ring is not chosen yet, assume the longest of all routes.
+    longest_hop = max(route.latency for route in routes)
+    latency = 2 * ring_seconds(size=0.0, members=sites, rate=1.0, latency=longest_hop)
+    derived = {"latency": quantity(latency, DURATION)}
+    if latency >= USUAL_LATENCY or all(route.is_latency_stated for route in routes):
+        return derived
+
+    # The default latency of a NIC holds within a site, and says nothing of the distance to another.
+    if given.get("schema_version") != 1:
+        return {}
+    if given_at(given, "link.latency") is None:
+        expansion.notes.append(
+            "Under `schema_version: 1`, sites without a stated latency are as close as the nodes "
+            "of one site. Give `latency` in `cluster.links`, or write `schema_version: 2`."
+        )
+    return derived

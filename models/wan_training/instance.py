@@ -28,9 +28,7 @@ class WanTraining(Fields):
     def _question(self) -> Iterator[tuple[str, str]]:
         yield from super()._question()
 
-        # The `links` of a cluster may add up to the same latency.
-        is_stated = self._is_written("link.latency") or self._is_written("cluster.links")
-        if self.link.latency == USUAL_LATENCY and not is_stated:
+        if self.link.latency == USUAL_LATENCY and not self._is_written("link.latency"):
             yield "assumed", f"`link.latency` is {_USUAL_LATENCY_WORDS}"
 
     def summary(self) -> str:

@@ -3,6 +3,7 @@
 import pytest
 
 import planner as pl
+from planner.results.instance import question_rows
 
 HEAD = {"problem": "wan_training", "schema_version": 1, "name": "shared"}
 HEAD |= {"objective": "utilisation", "choices": {"schedules": ["diloco"], "inner_steps": [5]}}
@@ -114,3 +115,44 @@ def test_a_measured_step_needs_no_cluster():
 def test_refusals(pools, fields, words):
     with pytest.raises(pl.InputError, match=words):
         load(pools, **fields)
+
+
+def sites(names, links=(), **fields):
+    """Return an instance of version 2 whose NICs state no latency."""
+    nics = [{"fabric": "wan", "profile": "TCP-25"}]
+    return load([pool(name, nics=nics) for name in names], links, **{"schema_version": 2} | fields)
+
+
+@pytest.mark.parametrize(
+    ("names", "link", "latency"),
+    [
+        ("ab", None, None),
+        ("ab", {"trunk": "1 GB/s"}, None),
+        # Two rounds, each of one hop with the NICs' 40 us.
+        ("ab", {"latency": "1 ms"}, 2 * 1.04e-3),
+        ("ab", {"latency": "0 s"}, 2 * 40e-6),
+        # A short hop says nothing of the two others, but a long one delays the whole ring.
+        ("abc", {"latency": "1 ms"}, None),
+        ("abc", {"latency": "30 ms"}, 4 * 30.04e-3),
+    ],
+)
+def test_sites_without_a_stated_latency_get_that_of_a_wan(names, link, latency):
+    instance = sites(names, [{"a": "a", "b": "b"} | link] if link else [])
+    assert instance.link.latency == pytest.approx(latency or 10e-3)
+
+    assumed = dict(question_rows(instance)).get("assumed", "")
+    assert ("`link.latency` is 10 ms" in assumed) == (latency is None)
+
+
+def test_the_latency_of_a_nic_counts_as_stated():
+    near = pool("a", nics=[{"fabric": "wan", "profile": "TCP-25"}])
+    assert load([near, pool("b")], schema_version=2).link.latency == pytest.approx(2e-3)
+
+
+def test_version_1_keeps_the_latency_of_the_nics_and_says_so():
+    instance = sites("ab", schema_version=1)
+    assert instance.link.latency == pytest.approx(80e-6)
+    assert any("without a stated latency" in note for note in instance.origin.notes)
+
+    stated = sites("ab", schema_version=1, link={"latency": "3 ms"})
+    assert not any("without a stated latency" in note for note in stated.origin.notes)
