@@ -5,6 +5,7 @@ import yaml
 from config_edits import apply_changes
 
 import planner as pl
+from planner.api.training.diagnosing.result_values import training_instance
 
 FSDP = "fsdp: full_shard auto_wrap\n"
 GPUS = "A100-40G:4"
@@ -21,8 +22,8 @@ def job(folder, more, size="32B", method="lora"):
     return path
 
 
-def launched_by_accelerate(folder, more):
-    job(folder, "")
+def launched_by_accelerate(folder, more, own=""):
+    job(folder, own)
     (folder / "fsdp.yaml").write_text(
         "distributed_type: FSDP\nnum_processes: 4\nfsdp_config:\n"
         f"  fsdp_auto_wrap_policy: TRANSFORMER_BASED_WRAP\n{more}"
@@ -69,8 +70,34 @@ def test_accelerates_launcher_keeps_it_there_by_default(tmp_path, value, fits):
 
 
 @exhaustive
+@pytest.mark.parametrize(
+    ("launcher", "own", "fits"),
+    [
+        ("true", "", False),
+        ("true", "fsdp_config: {cpu_ram_efficient_loading: false}", False),
+        ("false", "fsdp_config: {cpu_ram_efficient_loading: true}", True),
+        ("false", "fsdp_config: {fsdp_cpu_ram_efficient_loading: true}", True),
+    ],
+)
+def test_the_files_own_fsdp_overrules_the_launchers_loading(tmp_path, launcher, own, fits):
+    more = f"  fsdp_cpu_ram_efficient_loading: {launcher}\n"
+    found = pl.diagnose(launched_by_accelerate(tmp_path, more, FSDP + own), GPUS)
+    assert ("while each GPU loads the model" not in found.verdict) == fits
+    assert (not found.current.violations) == fits
+
+
+@exhaustive
 def test_quantised_weights_get_no_such_edit(tmp_path):
     found = pl.diagnose(job(tmp_path, "quantization_bit: 4\n"), GPUS, overrides=SHARDED)
     edited = {change.name for change in found.recommended.changes}
     assert "fsdp" in edited
     assert "low_cpu_mem_usage" not in edited
+
+
+@exhaustive
+@pytest.mark.parametrize(("own", "is_sharded"), [("", True), (FSDP, False)])
+def test_the_launchers_loading_of_quantised_weights_is_overruled_too(tmp_path, own, is_sharded):
+    more = "  fsdp_cpu_ram_efficient_loading: true\n"
+    path = launched_by_accelerate(tmp_path, more, f"{own}quantization_bit: 4\n")
+    current = pl.diagnose(path, GPUS).current
+    assert training_instance(current).view.training.sharded_loading == is_sharded

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from planner.formats.frameworks.huggingface.fsdp_versions import (
+    has_own_switch,
     may_offload_with_fsdp1,
     priced_fsdp,
     remark_on_release,
@@ -163,7 +164,7 @@ def fsdp_fields(settings: Settings, job: dict[str, Any], sharding: Sharding) -> 
     if fields["sync_each_batch"] and may_offload_with_fsdp1(settings):
         fields["sync_each_batch"] = False  # Even the edits for the file's own layout turn it off.
         settings.premise(_SPOILED)
-    if job.get("frozen_precision") == "nf4" and settings.enabled_for("host_loading"):
+    if job.get("frozen_precision") == "nf4" and _asks_for_host_loading(settings):
         fields["sharded_loading"] = True
         settings.premise(
             "the model is priced as loaded by transformers 4; "
@@ -179,9 +180,22 @@ def _loads_onto_gpus(settings: Settings) -> bool:
         return False
 
     # Only Accelerate's launcher sets both variables by which the program recognises FSDP in time.
-    is_launched_for_fsdp = settings.value_for("backend") == "FSDP"
-    launcher_declines = settings.matching(r"accelerate\..*cpu_ram_efficient_loading=(false|no)")
-    return not is_launched_for_fsdp or bool(launcher_declines)
+    if settings.value_for("backend") != "FSDP":
+        return True
+    if has_own_switch(settings):
+        return not _asks_for_host_loading(settings)
+    return bool(settings.matching(r"accelerate\..*cpu_ram_efficient_loading=(false|no)"))
+
+
+def _asks_for_host_loading(settings: Settings) -> bool:
+    """Return whether a setting turns `cpu_ram_efficient_loading` on, and takes effect."""
+    names = settings.enabled_for("host_loading")
+    if not has_own_switch(settings):
+        return bool(names)
+
+    # Given `fsdp`, Trainer overwrites the launcher's variable from its own `fsdp_config`, by
+    # default with false (`_process_fsdp_args` in transformers 5.6 and 5.27).
+    return any(name.startswith("fsdp_config.") for name in names)
 
 
 def fsdp2_doubles_weights(recipe: Recipe) -> bool:
