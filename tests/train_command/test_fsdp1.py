@@ -270,3 +270,44 @@ def test_no_edits_give_fsdp1_a_shard_group_of_two_nodes(tmp_path):
     found = pl.diagnose(path, "A100-40G:4x2", overrides={"search.shard_group": [4]})
     assert found.result.plan.shard_group == 4
     assert found.recommended is None or found.recommended.changes is None
+
+
+@exhaustive
+@pytest.mark.parametrize("more", ["", "fsdp: full_shard auto_wrap\nfsdp_config: {version: 2}\n"])
+def test_advice_is_as_fast_as_for_a_file_that_shards_within_nodes(tmp_path, more):
+    """FSDP2 fits only over both nodes, whose network is slow."""
+    gpus, samples = "RTX-4090:2x4", {"job.mean_sequence": 2048}
+    hybrid = pl.diagnose(factory_lora(tmp_path, "14B", "hybrid_shard"), gpus, overrides=samples)
+    path = factory_lora(tmp_path, "14B")
+    path.write_text(path.read_text() + more)
+    tight = samples | {"job.memory_share": 0.7}
+    found = pl.diagnose(path, gpus, overrides=tight)
+
+    assert found.recommended.result.plan.shard_group == 4
+    assert found.recommended.result.value <= hybrid.current.value
+    edited = read_back(path, found, gpus).current
+    assert (job_of(edited).fsdp_version, edited.plan.shard_group) == (1, 4)
+
+
+@exhaustive
+def test_fsdp2_stays_where_fsdp1_is_no_faster(tmp_path):
+    path = factory_lora(tmp_path, "8B", "full_shard")
+    path.write_text(path.read_text() + "fsdp_config: {version: 2}\n")
+    found = pl.diagnose(path, "H100:8", overrides={"search.sharding": ["parameters"]})
+    assert job_of(found.result).fsdp_version == 2
+
+
+@exhaustive
+def test_fsdp1_gives_way_to_a_faster_fsdp2(tmp_path):
+    """Only FSDP2 can shard over some of the nodes."""
+    path, gpus = factory_lora(tmp_path, "32B", "full_shard"), "A100-40G:8x2"
+    edited = read_back(path, pl.diagnose(path, gpus), gpus).current
+    assert job_of(edited).fsdp_version == 2
+
+
+@exhaustive
+def test_advice_has_only_shard_groups_that_edits_can_form(tmp_path):
+    """The model fits two nodes but not one, and FSDP1 has no groups of two nodes."""
+    path = factory_lora(tmp_path, "32B", "full_shard")
+    found = pl.diagnose(path, "A100-40G:8x2", overrides={"job.fsdp_version": 1})
+    assert found.recommended.changes

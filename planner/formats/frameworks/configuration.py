@@ -321,6 +321,8 @@ class Configuration:
     lighter_jobs: Sequence[Mapping[str, Any]] = ()
     """For each job that offloads less than the file's, its changed fields of `Job`. The first one
     offloads the least."""
+    alternative_jobs: Sequence[Mapping[str, Any]] = ()
+    """The same for the jobs that the file's program runs as well, of which the fastest is taken."""
     fallback_jobs: Sequence[Mapping[str, Any]] = ()
     """The same for the jobs that are tried in turn if no plan fits, as they need other software
     or change the training result."""

@@ -1,8 +1,8 @@
 """Choice between the plan for a file's job, and those for jobs that offload less to the host.
 
 The reader lists these *lighter* jobs. The plan of one is recommended if it leaves a margin of
-memory, is clearly faster, and has no more regret (see `Caution`). If no plan fits, the reader's
-*fallback* jobs are tried in the same way.
+memory, is clearly faster, and has no more regret (see `Caution`). The reader's *alternative* jobs
+are tried in the same way, and so are its *fallback* jobs if no plan fits.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,11 +20,23 @@ from planner.models.base.errors import InputError
 MEMORY_SHARE = 0.75
 """The share of a GPU that a lighter job may fill. Users often offload after an overflow."""
 LEAST_SPEEDUP = 1.1
+ALTERNATIVE_SPEEDUP = 1.001
+"""An alternative job spends no margin of memory, so it only has to break the tie."""
 
 
 def recommend_among_jobs(inquiry: Inquiry) -> Draft:
-    """Return the plan for the file's job, or for the first fallback job that has one."""
+    """Return the fastest plan for the file's job or an alternative, or else for a fallback job."""
     chosen = _own_or_lighter(inquiry)
+    for job in inquiry.configuration.alternative_jobs:
+        if chosen.result.stopped_by:
+            break
+        with without_notes():
+            alternative = _own_or_lighter(_for_other_job(inquiry, job))
+
+        if _is_better(alternative, chosen, inquiry.caution, ALTERNATIVE_SPEEDUP):
+            chosen = alternative
+            save_text(chosen.summary.instance_text, inquiry.solve.keywords.get("save_instance"))
+
     for job in inquiry.configuration.fallback_jobs:
         if not chosen.result.is_infeasible:
             break
@@ -60,7 +72,7 @@ def _own_or_lighter(inquiry: Inquiry) -> Draft:
         except InputError:  # FSDP, which the user may ask for, cannot offload the optimizer alone.
             continue
 
-        if _is_clearly_better(lighter, best, caution):
+        if _is_better(lighter, best, caution, LEAST_SPEEDUP):
             best = lighter
             save_text(best.summary.instance_text, inquiry.solve.keywords.get("save_instance"))
     return best
@@ -117,10 +129,10 @@ def _limit_and_measurements(own: Draft) -> OverrideList:
     return [("job.memory_share", memory_share), ("measurements", failed_runs)]
 
 
-def _is_clearly_better(lighter: Draft, best: Draft, caution: Caution) -> bool:
-    if not lighter.result.value:
+def _is_better(other: Draft, best: Draft, caution: Caution, least_speedup: float) -> bool:
+    if not other.result.value:
         return False
     if not best.result.value:
         return True
-    is_faster = LEAST_SPEEDUP * lighter.result.value <= best.result.value
-    return is_faster and caution.regret(lighter.result) <= caution.regret(best.result)
+    is_faster = least_speedup * other.result.value <= best.result.value
+    return is_faster and caution.regret(other.result) <= caution.regret(best.result)

@@ -23,6 +23,7 @@ from planner.api.training.diagnosing.overrides import (
     preferred_sharding,
     sharding_fields,
 )
+from planner.api.training.diagnosing.proposals import setup_of
 from planner.api.training.diagnosing.result_values import error_of, training_instance
 from planner.api.training.repair import evaluate_widened
 from planner.api.training.train import Draft, save_text
@@ -109,6 +110,7 @@ def recommend(inquiry: Inquiry) -> Draft:
             file_overrides = any_sharding
             must_keep_sharding = False
 
+    draft = _with_editable_groups(inquiry._replace(file_overrides=file_overrides), draft)
     fastest_seconds = draft.result.value
     if draft.result.stopped_by or not fastest_seconds:
         return draft
@@ -136,6 +138,21 @@ def recommend(inquiry: Inquiry) -> Draft:
             if safest and caution.regret(safest.result) <= caution.regret(chosen):
                 draft = _on_wider_instance(safest, draft)
     return draft
+
+
+def _with_editable_groups(inquiry: Inquiry, draft: Draft) -> Draft:
+    """Return the draft, or the fastest one whose shard groups the file's program can form."""
+    if draft.result.stopped_by or not draft.result.value:
+        return draft
+    setup = setup_of(draft.result)
+    if setup.layout.shard_group is None or not inquiry.configuration.is_refused(setup.layout):
+        return draft
+
+    # FSDP1 shards within each node, or over all GPUs.
+    groups = [setup.pools[0].gpus_per_node, setup.layout.data]
+    overrides = [*inquiry.file_overrides, ("search.shard_group", groups), *inquiry.user_overrides]
+    regrouped = _solve_restricted(inquiry.solve, overrides, inquiry.run)
+    return _on_wider_instance(regrouped, draft) if regrouped else draft
 
 
 def _better_if_sharded(

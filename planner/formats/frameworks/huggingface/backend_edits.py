@@ -56,6 +56,8 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
         return _new_backend(settings, layout)
     if file_layout.uses_fsdp1 and not layout.uses_fsdp1:
         return _new_backend(settings, layout)
+    if _needs_fsdp1(layout) and not file_layout.uses_fsdp1:
+        return _new_backend(settings, layout)
 
     # Axolotl drops its master weights by moving from FSDP1 to FSDP2.
     drops_masters = file_layout.recipe.master_weights and not layout.recipe.master_weights

@@ -37,6 +37,7 @@ from planner.formats.frameworks.huggingface.offloading import (
 from planner.formats.frameworks.huggingface.own_doubts import remark_on_code
 from planner.formats.frameworks.huggingface.processes import process_fields
 from planner.formats.frameworks.huggingface.read_sharding import (
+    alternative_jobs,
     deepspeed_fields,
     fallback_jobs,
     fsdp_fields,
@@ -134,6 +135,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         search={"sharding": [sharding]} if keeps_sharding else {},
         sharded_job={"master_weights": True} if gains_masters else {},
         lighter_jobs=lighter_jobs(settings, recipe),
+        alternative_jobs=alternative_jobs(settings, layout),
         fallback_jobs=fallbacks,
         shards_within_nodes=shards_within_nodes(settings),
         is_refused=partial(is_refused, settings, layout),

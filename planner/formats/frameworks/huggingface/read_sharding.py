@@ -203,12 +203,18 @@ def fsdp2_doubles_weights(recipe: Recipe) -> bool:
     return recipe.fsdp2_widens_frozen and recipe.adapter is not None and not recipe.is_quantised
 
 
+def alternative_jobs(settings: Settings, layout: Layout) -> list[dict[str, Any]]:
+    """Return the changed fields of the jobs that may be faster, and need no other software."""
+    can_use_fsdp = layout.framework == "transformers" and not settings.supplied.has_one_gpu
+    if not (can_use_fsdp and fsdp2_doubles_weights(layout.recipe)):
+        return []
+
+    # FSDP1 halves these frozen weights, but has larger buffers and fewer sizes of shard groups.
+    return [{"fsdp_version": 2 if layout.uses_fsdp1 else 1}]
+
+
 def fallback_jobs(settings: Settings, job: dict[str, Any], layout: Layout) -> list[dict[str, Any]]:
     """Return the changed fields of the jobs whose FSDP needs less memory than the file's job."""
-    # A file that has no FSDP yet would get FSDP2, which may double its frozen weights.
-    has_no_fsdp = layout.framework == "transformers" and not layout.uses_fsdp
-    if has_no_fsdp and fsdp2_doubles_weights(layout.recipe):
-        return [{"fsdp_version": 1}]
     if not layout.uses_fsdp1:
         return []
 
