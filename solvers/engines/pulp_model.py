@@ -146,6 +146,8 @@ class _Objective(pulp.LpAffineExpression):
     Once the problem has been given another objective, this is an ordinary expression.
     """
 
+    _expr: Any
+
     def __init__(self, native: Any, problem: "Problem") -> None:
         super().__init__(native)
         self._problem = problem

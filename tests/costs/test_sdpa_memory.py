@@ -72,7 +72,8 @@ def test_a_sharding_stores_no_scores_either():
 
     masks_and_repeated_heads = 36 * 2 * TOKENS * (TOKENS + 2 * (32 - 8) * 128)
     flash = activations(flash_attention=True)
-    assert activations() - flash == pytest.approx(masks_and_repeated_heads)
+    # One per cent is added for small tensors.
+    assert activations() - flash == pytest.approx(1.01 * masks_and_repeated_heads)
     assert activations(efficient_attention=False) - flash > 36 * 32 * 2 * TOKENS**2
 
 

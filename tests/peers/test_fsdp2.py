@@ -30,6 +30,11 @@ def test_a_step_of_every_baseline(sharding, run_worker):
     run_worker("fsdp2_step.py", *(sharding("fsdp2", each, LEVELS, options=CPU) for each in methods))
 
 
+def test_few_experts_are_sharded_without_padding(sharding, run_worker):
+    paths = [sharding("fsdp2", each, LEVELS, options=CPU) for each in ("zero3", "shard_grad_op")]
+    run_worker("fsdp2_experts.py", *paths)
+
+
 def test_shards_that_are_no_neighbours(sharding, run_worker):
     """Where the links between nodes are the faster ones, a group has a device of each node."""
     path = sharding(

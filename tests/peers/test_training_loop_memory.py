@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from fsdp2_traces import TRACES
-from narrowed_models import SCALE, full_size_gib, narrowed_config
+from narrowed_models import narrowed_config
 
 import planner as pl
 from planner.models.descriptions.hf_config import read_hf_config
@@ -77,13 +77,12 @@ def test_peak_memory(run_worker, monkeypatch, tmp_path, export):
 @pytest.mark.parametrize("trace", TRACES, ids=lambda trace: trace.model)
 def test_a_recorded_trace_of_fsdp2_repeats(run_worker, tmp_path, trace):
     pytest.importorskip("transformers")
-    config, sequence = narrowed_config(trace.model), trace.sequence // SCALE
-    instance = trace.instance({"kind": "transformer", **read_hf_config(config)[0]}, sequence)
+    instance = trace.instance()
     path = tmp_path / "shard.py"
     pl.export(pl.evaluate(instance, trace.plan(instance)), "fsdp2", path, options={"device": "cpu"})
-    case = config | {"gpus": trace.gpus, "sequence": sequence}
+    case = narrowed_config(trace.model, scale=1) | {"gpus": trace.gpus, "sequence": trace.sequence}
     Path(f"{path}.config").write_text(json.dumps(case))
 
     run_worker("exported_fsdp2_memory.py", path)
     peak = int(Path(f"{path}.measured").read_text())
-    assert full_size_gib(peak) == pytest.approx(trace.gib, rel=0.01)
+    assert peak / 2**30 == pytest.approx(trace.gib, abs=0.01)

@@ -27,6 +27,7 @@ from planner.models.hierarchical_sharding.frameworks.precision import PrecisionP
 from planner.models.hierarchical_sharding.frameworks.rules import (
     active_collectives,
     expressible,
+    pads_experts,
     supports_preset,
 )
 from planner.models.hierarchical_sharding.hierarchy.divisors import (
@@ -86,6 +87,7 @@ class PlanFamily:
         has_sharding = expressible(self.framework, vectors, plans, keep)
         has_preset = supports_preset(preset, vectors, plans)
         runs: BoolArray = has_sharding & has_preset
+        runs &= ~pads_experts(self.framework, self.view.layers, vectors, plans)
 
         # A bit width that the policy forbids is harmless only if that collective never runs.
         for name, is_active in active_collectives(vectors, plans, keep).items():

@@ -27,7 +27,7 @@ from planner.models.hierarchical_sharding.hierarchy.divisors import (
     vectors_of,
 )
 from planner.models.hierarchical_sharding.plan import Sharding, Share
-from planner.models.hierarchical_sharding.view import COLLECTIVES, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, Layers, View
 
 Mask = NDArray[np.bool_]
 
@@ -35,6 +35,24 @@ Mask = NDArray[np.bool_]
 def expressible(framework: str, vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
     """Return which plans a framework can run; `SUPPORTED_SHARDINGS` states the rules."""
     return _RULES[framework](vectors, plans, keep)
+
+
+def pads_experts(
+    framework: str, layers: Sequence[Layers], vectors: DegreeVectors, plans: PlanBatch
+) -> Mask:
+    """Return the plans under which FSDP2 would pad stacked experts, as 8 to 32 on 32 shards.
+
+    The export avoids that by cutting another dimension, but PyTorch 2.13 then has no secondary
+    copy in several shards.
+    """
+    is_padded = np.zeros(len(plans), dtype=bool)
+    shards = vectors.product[plans.parameters]
+    has_sharded_copy = (plans.secondary != plans.parameters) & (plans.secondary > 0)
+    for layer in layers:
+        if framework == "fsdp2" and layer.stacked_shape:
+            is_uneven = np.array(layer.stacked_shape)[:, None] % shards > 0  # (dimensions, plans)
+            is_padded |= is_uneven[0] & (has_sharded_copy | is_uneven.all(axis=0))
+    return is_padded
 
 
 def _deepspeed(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
@@ -168,7 +186,8 @@ def megatron_terms(
     for other in set(priced) - {"megatron_fsdp"}:
         unquantised = presets_of(view, other)[0]  # That preset is always listed first.
         has_format = supports_preset(unquantised, vectors, plans)
-        needs_megatron &= ~(expressible(other, vectors, plans, keep) & has_format)
+        is_even = ~pads_experts(other, view.layers, vectors, plans)
+        needs_megatron &= ~(expressible(other, vectors, plans, keep) & has_format & is_even)
 
     margin = np.where(needs_megatron & (plans.gradients > 0), view.megatron_margin, 0.0)
     return needs_megatron, margin
@@ -255,6 +274,8 @@ def _share_refusal(view: View, framework: str, share: Share) -> str | None:
         if sharding.keep and expressible(framework, vectors, plan, keep=False)[0]:
             return f"{framework} does not keep gathered parameters until the backward pass"
         return f"{framework} supports only {SUPPORTED_SHARDINGS[framework]}"
+    if pads_experts(framework, [layer], vectors, plan)[0]:
+        return f"{framework} would pad the experts to a multiple of the number of shards"
 
     presets = [
         preset

@@ -43,6 +43,9 @@ class LayerClass(Record):
     """Expert-parallel (EP) degree, filling levels from the innermost outwards. The state is sharded
     over the devices that hold the same experts. Classes with different degrees need `policy.mixed`.
     """
+    stacked_shape: Shape | None = None
+    """Shape of a weight that stacks a layer's experts, which FSDP2's shards must divide. It is
+    derived for a `transformers` model."""
 
 
 class Model(NamedRecord):

@@ -46,10 +46,12 @@ def smallest_memory(view: View) -> MemoryBreakdown:
     # A choice has one footprint per class. In a uniform plan, all classes use the same stage.
     choices = _best_per_buffer_size(footprints) if view.mixed else zip(*footprints, strict=True)
 
-    # A schedule is a choice of micro-batch size and recomputation. Among those with the same share
-    # for the loss, memory grows with the activations.
+    # A schedule is a choice of micro-batch size and recomputation. Among those with the same
+    # phases, memory grows with the activations.
     by_activations = sorted(view.schedules, key=lambda each: each.activations, reverse=True)
-    schedules = {each.loss_share: each for each in by_activations}.values()
+    schedules = {
+        (each.loss_share, each.final_share, each.microbatches > 1): each for each in by_activations
+    }.values()
     breakdowns = [_breakdown(view, choice, each) for choice in choices for each in schedules]
     return min(breakdowns, key=lambda breakdown: breakdown.total)
 

@@ -187,7 +187,8 @@ import math
 
 import torch
 from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
-from torch.distributed.fsdp import MixedPrecisionPolicy, fully_shard"""
+from torch.distributed.fsdp import MixedPrecisionPolicy, fully_shard
+from torch.distributed.tensor import Shard"""
 
 _HEAD = """\
 NAMES = ("replicate", "shard")
@@ -221,6 +222,19 @@ def separate_tables(model, given):
     return tables if len(weights) == len(tables) else []
 
 
+def without_padding(setting):
+    """Cut stacked experts along a dimension that the shards divide, or FSDP2 would pad them."""
+
+    def placement(weight):
+        # A secondary copy, which is given as a number, supports only the first dimension.
+        if weight.dim() != 3 or not isinstance(setting["reshard"], bool):
+            return Shard(0)
+        even = (dim for dim, size in enumerate(weight.shape) if size % setting["mesh"][-1] == 0)
+        return Shard(next(even, 0))
+
+    return placement
+
+
 def shard(model, classes):
     """Shard a model in place; `classes` maps a class of layers to its modules, in order.
 
@@ -249,7 +263,11 @@ def shard(model, classes):
             modules = list(classes[name])[first : last + 1]
         for module in modules:
             fully_shard(
-                module, mesh=mesh, reshard_after_forward=setting["reshard"], mp_policy=policy
+                module,
+                mesh=mesh,
+                reshard_after_forward=setting["reshard"],
+                shard_placement_fn=without_padding(setting),
+                mp_policy=policy,
             )
     fully_shard(
         model, mesh=build_mesh(rest), reshard_after_forward=rest["reshard"], mp_policy=policy

@@ -72,7 +72,7 @@ def run(monkeypatch):
         ast.parse(text)
         calls, policies = [], []
 
-        def fully_shard(module, *, mesh, reshard_after_forward, mp_policy):
+        def fully_shard(module, *, mesh, reshard_after_forward, mp_policy, shard_placement_fn=None):
             shards = mesh.ranks.shape[-1]
             if not isinstance(reshard_after_forward, bool):
                 # What PyTorch requires: a divisor, neither 1 nor the whole group.
@@ -97,6 +97,7 @@ def run(monkeypatch):
                 "MixedPrecisionPolicy": lambda **given: given,
                 "fully_shard": fully_shard,
             },
+            "torch.distributed.tensor": {"Shard": lambda dim: dim},
             "torch.utils": {},
             "torch.utils.checkpoint": {
                 "checkpoint": lambda forward, *given, use_reentrant: ("recomputed", forward(*given))
@@ -138,6 +139,25 @@ def test_standard_plans_export_the_expected_mesh_and_reshard_after_forward(
         assert mesh.names == ("replicate", "shard")[-len(shape) :]
         assert found is reshard or found == reshard
     assert script.MICROBATCHES == 3
+
+
+@pytest.mark.parametrize(
+    ("shape", "reshard", "dimension"),
+    [
+        ((8, 8, 8), True, 0),
+        ((2, 8, 8), False, 1),
+        ((2, 6, 8), True, 2),
+        ((2, 6, 6), True, 0),
+        ((2, 8), True, 0),
+        ((2, 8, 8), 2, 0),
+    ],
+)
+def test_stacked_experts_are_cut_where_four_shards_divide_them(
+    export, machine, uniform, run, shape, reshard, dimension
+):
+    script, _ = run(export("fsdp2", machine(), uniform(N, N, N, N)))
+    placement = script.without_padding({"mesh": (1, 4), "reshard": reshard})
+    assert placement(SimpleNamespace(shape=shape, dim=lambda: len(shape))) == dimension
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """Measures the peak bytes of live tensors under exported FSDP2 plans for any number of GPUs.
 
 The files are as for `unmodified_model.py`, but FILE.config also has `gpus` and `sequence`. The
-process is one rank of a fake group.
+process is one rank of a fake group, and the model has its full size.
 """
 
 import gc
@@ -12,6 +12,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import torch
+from sizes_only import allocate_only
 from torch.testing._internal.distributed.fake_pg import FakeStore
 from transformers import AutoConfig, AutoModelForCausalLM
 from two_memories import TwoMemories
@@ -19,7 +20,7 @@ from two_memories import TwoMemories
 
 def peak_of(plan, config, sequence):
     tokens = torch.zeros(plan.MICROBATCH_SIZE, sequence, dtype=torch.long)
-    with TwoMemories() as live:
+    with TwoMemories(allocate_only) as live:
         model = AutoModelForCausalLM.from_config(config, dtype=plan.REDUCED).train()
         model = plan.shard(model, {"layer": model.model.layers})
         trained = list(model.parameters())

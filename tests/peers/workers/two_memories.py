@@ -16,8 +16,9 @@ class TwoMemories(TorchDispatchMode):
     as the GPU's.
     """
 
-    def __init__(self):
+    def __init__(self, run=run_for_sizes):
         super().__init__()
+        self._run = run
         self.total = self.peak = 0
         self._gpu_bytes = {}  # By the `id` of a live storage; `None` if it is on the host.
         resize = torch.UntypedStorage.resize_
@@ -65,7 +66,7 @@ class TwoMemories(TorchDispatchMode):
         if DTensor in types:
             return NotImplemented  # It comes back with the local shards.
 
-        result = run_for_sizes(operation, args, kwargs)
+        result = self._run(operation, args, kwargs)
         first = next(filter(torch.is_tensor, tree_leaves(args)), None)
         names_device = (kwargs or {}).get("device") is not None
         stays_on_host = first is not None and not names_device and self.is_on_host(first)

@@ -100,13 +100,13 @@ def test_the_framework_decides_which_zero_stages_use_buckets(framework, stages):
     assert llama(framework="torchtitan").training.buckets is None
 
 
-def test_fsdp2_buffers_one_embedding_and_one_layer():
-    """The embedding has gathered weights, a gradient and a reduction input."""
+def test_fsdp2_ends_its_pass_with_the_buffers_of_one_embedding():
+    """The embedding has a gradient, a reduction input and its result."""
     short = pl.load(llama(), overrides={"job.sequence": 64})
     metrics = pl.evaluate(short, zero(3, [8, 1])).metrics
-    after_loss = metrics["memory_activations"] - 10 * 64 * 128_256
-    buffers = metrics["memory"] - after_loss - 16 * 8_030_261_248 / 8
-    assert buffers == pytest.approx(8 * (TABLE + 4096) + 2 * LAYER, rel=1e-5)
+    in_one_layer = short.view.schedules[0].final_share * metrics["memory_activations"]
+    buffers = metrics["memory"] - in_one_layer - 16 * 8_030_261_248 / 8
+    assert buffers == pytest.approx((2 + 4 + 4 / 8) * (TABLE + 4096), rel=1e-5)
 
 
 def test_megatron_fsdp_gathers_both_embeddings_and_reduces_one():

@@ -1,12 +1,15 @@
-"""The phases of FSDP2's step in a dense `transformers` model, by hand and against traces."""
+"""The phases of FSDP2's step in a `transformers` model, by hand and against traces."""
 
+import numpy as np
 import pytest
-from fsdp2_traces import TRACES
+from fsdp2_traces import FITTED, TRACES, Trace
 
 import planner as pl
-from planner.models.hierarchical_sharding.frameworks.peak_memory import _fullest_fsdp2_phase
+from planner.models.hierarchical_sharding.frameworks.fsdp2_phases import fsdp2_phases
+from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.proofs.memory_bound import smallest_memory
 from planner.results.instance import question_rows
+from planner.solvers.hierarchical_sharding.baselines.fixed import plan_of
 from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 
 GIB = 2**30
@@ -19,32 +22,122 @@ def sharding_job(model, cluster, **job):
     return pl.instance("hierarchical_sharding", cluster=cluster, model=model, job=job)
 
 
-@pytest.mark.parametrize(
-    ("table", "tied", "activations", "expected"),
-    [
-        # The loss, beside the gathered output layer and the prefetched layer.
-        (1600, False, 1e6, 1e6 + 2 * 1600 + 2 * LAYER),
-        # The output layer's weights, gradient and reduction.
-        (1600, False, 100, 25 + (2 + 2 + 4) * 1600 + 2 * LAYER),
-        # A layer's weights and gradient, the next layer, and the previous reduction.
-        (80, False, 100, 25 + (2 + 2 + 2 + 4) * LAYER),
-        (80, True, 100, 25 + (2 + 2 + 2 + 4) * LAYER + (2 + 2) * 80),
-        # The tied table with three gradients, and the first layer's reduction.
-        (1600, True, 100, 4 * 2 * 1600 + 4 * LAYER),
-    ],
-)
-def test_the_fullest_phase(table, tied, activations, expected):
+def phases(table, *, tied=False, microbatches=1, keeps=False, **shape):
+    """Return the phases with 1,000 B of activations, 70 B of gradients and a 30 B second copy."""
     vocabulary = table // 8 - 1  # The final norm counts as one more row.
     model = SHAPE | {"kind": "transformer", "gated": True, "vocabulary": vocabulary, "tied": tied}
-    view = sharding_job(model, "H100:4", sequence=8, global_batch=4).view
-    assert _fullest_fsdp2_phase(view, activations, loss_share=0.75) == pytest.approx(expected)
+    view = sharding_job(model | shape, "H100:4", sequence=8, global_batch=4).view
+    schedule = Schedule(microbatches=microbatches, loss_share=0.75, final_share=0.1)
+    kept = 2 * view.parameters if keeps else 0.0
+    terms = {"activations": 1000.0, "gradients": 70.0, "secondary": 30.0, "kept": kept}
+    return fsdp2_phases(view, schedule, terms), kept, 70 * table / view.parameters
 
 
-@pytest.mark.parametrize("trace", TRACES, ids=lambda trace: trace.model)
+def test_the_phases_with_a_large_output_layer():
+    found, _, shard = phases(1600)
+    assert found == pytest.approx(
+        (
+            30 + 1000 + 2 * 1600,
+            30 + 250 + (2 + 4) * 1600 + shard + 2 * LAYER,
+            30 + 250 + 4 * 1600 + shard + 3 * 2 * LAYER,
+            70 + 100 + 2 * 1600 + (2 + 2 + 4) * LAYER,
+            70 + 100 + (2 + 4) * 1600 + shard,
+        )
+    )
+
+
+def test_the_phases_with_a_small_output_layer():
+    found, _, _ = phases(80)
+    assert found.first_layer == pytest.approx(30 + 250 + (3 * 2 + 4) * LAYER)
+    assert found.final_layer == pytest.approx(70 + 100 + (3 * 2 + 4) * LAYER)
+    assert found.embedding == pytest.approx(70 + 100 + 4 * LAYER + 2 * 2 * 80)
+
+
+def test_a_tied_table_stays_gathered_and_gets_three_gradients():
+    found, _, _ = phases(1600, tied=True)
+    assert found == pytest.approx(
+        (
+            30 + 1000 + 2 * 1600 + 2 * LAYER,
+            30 + 250 + 2 * 2 * 1600 + 2 * LAYER,
+            30 + 250 + 2 * 2 * 1600 + (3 * 2 + 4) * LAYER,
+            70 + 100 + 2 * 2 * 1600 + (3 * 2 + 4) * LAYER,
+            70 + 100 + 4 * 2 * 1600 + 4 * LAYER,
+        )
+    )
+
+
+def test_only_an_earlier_micro_batch_leaves_gradients_at_the_start():
+    one, two = (phases(1600, microbatches=count)[0] for count in (1, 2))
+    assert np.subtract(two, one) == pytest.approx([70, 70, 70, 0, 0])
+
+
+def test_kept_weights_are_counted_once_and_are_gone_at_the_end():
+    freed, _, shard = phases(1600)
+    found, kept, _ = phases(1600, keeps=True)
+    assert found.output == pytest.approx(30 + 250 + kept + 4 * 1600 + shard)
+    assert found.first_layer == pytest.approx(30 + 250 + kept + 2 * 1600 + shard + 2 * LAYER)
+    assert found[3:] == freed[3:]
+
+
+def test_a_layer_is_gathered_together_with_its_experts():
+    found, _, _ = phases(80, experts=4, experts_per_token=2)
+    layer = LAYER + 3 * (3 * 8 * 12) + 4 * 8  # Three more feed-forward blocks, and the router.
+    assert found.final_layer == pytest.approx(70 + 100 + (3 * 2 + 4) * layer)
+
+
+@pytest.mark.parametrize(
+    "trace",
+    [*FITTED[:4], *(pytest.param(each, marks=pytest.mark.exhaustive) for each in TRACES[4:])],
+    ids=lambda trace: trace.model,
+)
 def test_the_peak_is_just_above_a_trace(trace):
-    instance = trace.instance(trace.model, trace.sequence)
-    found = verdict(instance, "fsdp2", trace.plan(instance)).nearest
-    assert 1 <= (found.memory + found.overhead) / GIB / trace.gib <= 1.15
+    instance = trace.instance()
+    peak = pl.evaluate(instance, trace.plan(instance)).metrics["memory"]
+    assert 1 <= peak / GIB / trace.gib <= 1.08
+
+
+def test_a_model_with_a_soft_cap_has_the_masks_of_sdpa_unless_it_runs_eager_attention():
+    """`transformers` 5.6 still ran Gemma 2 with SDPA, which gave this peak."""
+    trace = Trace("gemma-2-9b", 16, 4096, "hpz", "4x1-none", 70.75)
+    instance = trace.instance(flash_attention=True)
+    peak = pl.evaluate(instance, trace.plan(instance)).metrics["memory"]
+    assert 1 <= peak / GIB / trace.gib <= 1.08
+    assert not any("eager attention" in note for note in instance.origin.notes)
+    assert any("eager attention" in note for note in trace.instance().origin.notes)
+
+
+def test_only_a_sequence_that_fills_the_window_needs_a_mask():
+    def activations(window):
+        model = SHAPE | {"kind": "transformer", "gated": True, "vocabulary": 800, "window": window}
+        return sharding_job(model, "H100:4", sequence=64, global_batch=4).training.batch.activations
+
+    # Two layers save a mask, and keys and values of 8 elements instead of 4; 1 % covers the rest.
+    assert activations(64) - activations(65) == pytest.approx(1.01 * 2 * 2 * 64 * (64 + 2 * 4))
+
+
+@pytest.mark.parametrize(
+    ("gpus", "method", "is_padded"),
+    [(8, "zero3", False), (16, "zero3", False), (16, "hpz", True), (24, "zero3", True)],
+)
+def test_fsdp2_gets_no_plan_that_pads_the_experts(gpus, method, is_padded):
+    """Mixtral has 8 experts of 14,336 x 4,096, and no dimension is a multiple of 24."""
+    instance = Trace("mixtral-8x7b", gpus, 1024, method, "1x1-full", gib=0).instance()
+    plan = plan_of(instance.view, method)
+    assert verdict(instance, "fsdp2", plan).expressible != is_padded
+    assert verdict(instance, "fsdp2", pl.solve(instance).plan).expressible
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("model", ["llama-3-8b", "qwen3-1.7b", "qwen3-30b"])
+def test_the_bound_on_memory_is_that_of_the_smallest_plan(model):
+    """One larger micro-batch may need less than two small ones, whose gradients it lacks."""
+    instance = Trace(model, 8, 512, "zero3", "1x2-full", gib=0).instance()
+    plan = plan_of(instance.view, "zero3")
+    peaks = [
+        pl.evaluate(instance, plan.model_copy(update={"schedule": index})).metrics["memory"]
+        for index in range(len(instance.view.schedules))
+    ]
+    assert smallest_memory(instance.view).total == pytest.approx(min(peaks))
 
 
 def test_llama_70b_fits_on_64_gpus_of_40_gib_as_it_does_in_training():
@@ -55,8 +148,3 @@ def test_llama_70b_fits_on_64_gpus_of_40_gib_as_it_does_in_training():
     assert (
         "which Trainer's FSDP would reduce in 2 bytes" in dict(question_rows(instance))["assumed"]
     )
-
-
-def test_the_phases_of_a_model_with_experts_are_summed():
-    instance = sharding_job("mixtral-8x7b", "H100:16", sequence=2048, global_batch=16)
-    assert {each.loss_share for each in instance.view.schedules} == {None}
