@@ -16,7 +16,7 @@ PINS: dict[str, str] = {
     "cvxpy": ">=1.10",
     "highspy": ">=1.16",
     "ortools": ">=9.15,<9.16",
-    "pulp": ">=4.4,<5",
+    "pulp": ">=4.4,<4.5",
 }
 """The trusted releases of each distribution, in pip's syntax; others give wrong optima or crash."""
 

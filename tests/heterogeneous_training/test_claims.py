@@ -116,14 +116,14 @@ def test_an_indexer_copies_its_keys_for_several_sequences():
 
 
 def test_a_sharding_counts_the_scores_of_an_indexer_too():
-    """A pair of tokens takes 3 x 32 scores of 4 B, and 2 B of mask in each of 78 layers."""
+    """A pair of tokens takes 3 x 32 scores of 4 B, 2 B of mask in each of 78 layers, and 1 %."""
     device = job("gpt2", "H200", 1, sequence=8, global_batch=1).view.prices._devices[0]
     layout = estimate._single_gpu_layout(Job(sequence=8, global_batch=1, framework="transformers"))
     short, long = (
         estimate._activation_bytes(Transformer.named("glm-5.1"), layout, tokens, device)
         for tokens in (2**15, 2**16)
     )
-    assert (long - 2 * short) / 2**31 == pytest.approx(384 + 156, rel=0.01)
+    assert (long - 2 * short) / 2**31 == pytest.approx(1.01 * (384 + 156), rel=0.01)
 
 
 @pytest.mark.exhaustive
