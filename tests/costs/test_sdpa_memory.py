@@ -89,3 +89,26 @@ def test_qlora_on_long_sequences_fits_a_t4_unless_the_file_asks_for_eager_attent
     path.write_text(yaml.safe_dump(settings | {"attn_implementation": "eager"}))
     violations = pl.diagnose(path, "T4:1").current.violations
     assert {each.code for each in violations} == {"memory-over-limit"}
+
+
+@pytest.mark.parametrize(
+    ("model", "checkpointing", "length", "traced_gib"),
+    [
+        ("google/gemma-2-9b", True, 8192, 34.35),
+        pytest.param("google/gemma-2-9b", False, 2048, 53.13, marks=pytest.mark.exhaustive),
+        pytest.param("openai/gpt-oss-20b", False, 2048, 63.61, marks=pytest.mark.exhaustive),
+        pytest.param("openai/gpt-oss-20b", True, 8192, 65.15, marks=pytest.mark.exhaustive),
+    ],
+)
+def test_a_file_that_names_no_kernel_for_a_model_without_sdpa_holds_the_scores(
+    tmp_path, model, checkpointing, length, traced_gib
+):
+    """The peaks are those of live tensors in Trainer 5.27.1, scaled up from a narrowed model."""
+    settings = {"model_name_or_path": model, "dtype": "bfloat16", "bf16": True}
+    settings |= {"max_length": length, "gradient_checkpointing": checkpointing}
+    settings |= {"per_device_train_batch_size": 1, "use_peft": True, "lora_dropout": 0}
+    path = tmp_path / "sft.yaml"
+    path.write_text(yaml.safe_dump(settings | {"lora_target_modules": ["q_proj", "v_proj"]}))
+
+    current = pl.diagnose(path, "H200:1", define={"program": "TRL"}).current
+    assert 1 <= current.metrics["peak_memory"] / 2**30 / traced_gib <= 1.04

@@ -4,12 +4,11 @@ The kernel stores no scores. For packed or padded samples, `transformers` 5.27 p
 mask, and repeats grouped keys and values for every query head (`integrations/sdpa_attention.py`).
 
 A model that names no kernel also runs SDPA on new GPUs. There it takes this path only in layers
-with a window, which SDPA's FlashAttention lacks. A model that has no SDPA runs eager attention.
+with a window, which SDPA's FlashAttention lacks.
 """
 
 from planner.models.costs.layout import Values, only_if
 from planner.models.costs.setting import Setting
-from planner.models.costs.state.weights import MASTER_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import Attention, Widths
 from planner.models.descriptions.job import Recipe
@@ -57,27 +56,13 @@ def window_bytes(setting: Setting, widths: Widths) -> Values:
     return only_if(setting.sequence >= attention.window, _masked_bytes(setting, attention))
 
 
-def eager_bytes(setting: Setting, widths: Widths) -> Values:
-    """Return the bytes of eager attention's scores and repeated heads; 0 for another kernel."""
-    attention, recipe = widths.attention, setting.layout.recipe
-    if attention is None or recipe.flash_attention or uses_efficient_kernel(recipe, widths.model):
-        return 0.0
-
-    # The softmax is saved in 16 bits. Without sinks, it is computed and also saved in 32.
-    per_score = ACTIVATION_BYTES if attention.has_sinks else ACTIVATION_BYTES + MASTER_BYTES
-    if widths.model.settings and widths.model.settings.attention_soft_cap:
-        per_score += ACTIVATION_BYTES  # The cap saves its hyperbolic tangent.
-    scores = attention.heads * setting.sequence * setting.group_tokens
-    return per_score * scores + _repeated_bytes(setting, attention)
-
-
 def _masked_bytes(setting: Setting, attention: Attention) -> Values:
     """Return the bytes that a mask adds to a layer, which converts it to an additive one."""
     mask = ACTIVATION_BYTES * setting.group_tokens * setting.sequence
-    return mask + _repeated_bytes(setting, attention)
+    return mask + repeated_bytes(setting, attention)
 
 
-def _repeated_bytes(setting: Setting, attention: Attention) -> Values:
+def repeated_bytes(setting: Setting, attention: Attention) -> Values:
     """Return the bytes by which repeated keys and values exceed the grouped ones."""
     # Repeated for every head, keys are as wide as the queries, and values as wide as the output.
     repeated_width = attention.queries + attention.output

@@ -7,11 +7,11 @@ model names no attention kernel, so this module adds what the library's default 
 from typing import NamedTuple
 
 from planner.models.costs.activations.backward import backward_bytes
+from planner.models.costs.activations.eager import eager_bytes
 from planner.models.costs.activations.indexer import indexer_bytes
 from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.activations.recomputation import kept_bytes
-from planner.models.costs.activations.sdpa import eager_bytes, window_bytes
-from planner.models.costs.activations.standard import Kept
+from planner.models.costs.activations.sdpa import window_bytes
 from planner.models.costs.activations.traced import SMALL_TENSORS_SHARE
 from planner.models.costs.loss import logit_bytes
 from planner.models.costs.setting import Setting
@@ -77,21 +77,12 @@ def _layer_bytes(setting: Setting, kind: Widths) -> _LayerBytes:
     if not setting.layout.has_moving_peak:
         return _LayerBytes(float(kept_bytes(setting, kind, whole)), float(sum(whole)))
 
-    whole = _with_default_kernel(setting, kind, whole)
+    whole = whole._replace(further=whole.further + window_bytes(setting, kind))
     saved = kept_bytes(setting, kind, whole)
     peak = backward_bytes(setting, kind, whole)
     if scores := indexer_bytes(setting, kind):  # They peak in the forward pass.
         peak = max(peak, saved + scores)
     return _LayerBytes(float(saved), float(peak))
-
-
-def _with_default_kernel(setting: Setting, kind: Widths, whole: Kept) -> Kept:
-    """Return `whole` with the tensors that SDPA or eager attention saves."""
-    further = whole.further + window_bytes(setting, kind)
-    if eager := eager_bytes(setting, kind):
-        # They replace the scores of a standard layer, from which the softmax's peak still follows.
-        further += eager - whole.scores
-    return whole._replace(further=further)
 
 
 def _model_mask_bytes(setting: Setting, kind: Widths) -> float:

@@ -18,13 +18,13 @@ from planner.formats.frameworks.configuration import Configuration, Remark, Supp
 from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.frameworks.huggingface.model import with_checkpoint
 from planner.formats.frameworks.huggingface.settings import KEYS, traits_of
-from planner.formats.frameworks.megatron.model import has_sinks
 from planner.formats.frameworks.rank_pools import pipeline_stages, pool_of_each_rank, spread_pools
 from planner.formats.frameworks.reader_choice import read_file
 from planner.loading.shared.sources import catalog_entry
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.readable import counted
+from planner.models.costs.activations.sdpa import supports_sdpa
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
@@ -74,8 +74,8 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         text = f"{quote(checkpoint)} has the shape of {parent}; if not, give its config.json"
         remarks.append(Remark(kind="assumed", text=text))
 
-    # Attention with sinks changes the job, and the reader knows only the catalog's models.
-    if has_sinks(model) and "flash_attention" not in job and not supplied.model:
+    # A model without SDPA changes the job, and the reader knows only the catalog's models.
+    if not supports_sdpa(model) and "flash_attention" not in job and not supplied.model:
         configuration, _ = read_configuration(path, replace(supplied, model=model))
         job = dict(configuration.job)
         remarks = list(dict.fromkeys([*configuration.remarks, *remarks]))

@@ -60,6 +60,7 @@ from planner.formats.frameworks.huggingface.trl_loss import (
     remark_on_loss,
 )
 from planner.formats.frameworks.megatron.model import has_sinks
+from planner.models.costs.activations.sdpa import supports_sdpa
 from planner.models.costs.layout import Layout, Sharding
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer, model_fields_of
@@ -189,7 +190,9 @@ def _runs_eager_attention(settings: Settings, model: Transformer | None) -> bool
     """Return whether the file selects it, or names no kernel for a model that has no SDPA."""
     if settings.is_on("eager_attention"):
         return True
-    if model is None or not has_sinks(model) or settings.traits.has_sink_kernel:
+    if model is None or supports_sdpa(model):
+        return False
+    if has_sinks(model) and settings.traits.has_sink_kernel:
         return False
 
     program = settings.python_file
