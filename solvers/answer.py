@@ -17,7 +17,8 @@ class Spread:
     mean: float
     p5: float
     p95: float
-    stderr: float
+    stderr: float | None
+    """The standard error of the mean; `None` if it is unknown."""
     draws: int
     seed: int
 

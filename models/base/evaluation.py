@@ -82,6 +82,9 @@ class Evaluation(Record):
     objectives: tuple[Objective, ...]
     """In order of importance; the first is the objective."""
     metrics: Mapping[str, Metric]
+    surrogate: float | None = None
+    """An estimate of the objective that methods and formulations optimise and claim in its place,
+    where the objective itself takes a simulation."""
     violations: tuple[Violation, ...] = ()
     scope: str | None = None
     """Class of plans this one belongs to, where a problem has bounds valid for only one class."""

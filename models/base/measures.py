@@ -38,6 +38,8 @@ class Itemised:
     """Whether a study of an instance reports the item that changes most, without being asked."""
     slowdown: str | None = None
     """If only the worst item is optimised: the metric by which the others slow an item down."""
+    bound: str | None = None
+    """The metric with the best value of each item that any plan can reach."""
 
     def label(self, item: str) -> str:
         """Return the display name of one item's value; without a name, that of the worst."""

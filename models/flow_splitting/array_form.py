@@ -5,7 +5,8 @@ step; a step is a set of concurrent flows, which may be repeated. A path is one 
 
 Link loads are linear in the shares, so one product with a sparse matrix [path, link] gives the
 loads of a whole batch. A step lasts as long as its busiest link or NIC needs, and the objective is
-the sum over the steps, weighted by their repeats.
+the sum over the steps, weighted by their repeats. With concurrent jobs, this is the metric
+`paced_time`, and not their objective, which takes a replay.
 """
 
 from collections import Counter

@@ -1,11 +1,12 @@
 """The evaluator: completion time or maximum link utilisation of a plan, and its violations.
 
-`evaluate` works in four stages:
+`evaluate` works in five stages:
 
 1. Check that the plan suits the topology and is well formed.
 2. Find each step's busiest link, whose load / rate is called theta.
 3. Check pins, next hops and the budgets of subflows, which stored keys and codes call `parts`.
 4. Combine the steps into objectives and metrics.
+5. With concurrent jobs, replay them. The end of the last job replaces the paced time as objective.
 
 ECMP appears in two ways. A plan for which `uses_ecmp` is true leaves some flows to the switches'
 hashing, and its times are means over random hashes. A plan that is marked `hashed` lists one sample
@@ -22,6 +23,7 @@ from planner.models.flow_splitting.evaluation.budgets import overruns
 from planner.models.flow_splitting.evaluation.by_step import step_outcomes
 from planner.models.flow_splitting.evaluation.fluid import fluid_metrics
 from planner.models.flow_splitting.evaluation.hashed import hashed_violations
+from planner.models.flow_splitting.evaluation.job_objective import with_replayed_jobs
 from planner.models.flow_splitting.evaluation.labels import name_each
 from planner.models.flow_splitting.evaluation.loads import BusiestLink
 from planner.models.flow_splitting.evaluation.objectives import (
@@ -68,6 +70,16 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     subflows, split flows, and the most subflows of one flow. A value is `None` if the plan does not
     determine it, or if traffic on a missing link leaves it undefined.
     """
+    evaluation = paced_evaluation(instance, plan)
+    if instance.workload.fluid and not evaluation.violations:
+        evaluation = _with_fluid_metrics(instance, plan, evaluation)
+    if instance.workload.jobs:
+        return with_replayed_jobs(instance, plan, evaluation)
+    return evaluation
+
+
+def paced_evaluation(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
+    """Return the evaluation without any simulation, in which busiest links set the times."""
     context = EvaluationContext(instance)
     structural_violations = _structural_violations(instance, context, plan)
     if structural_violations:
@@ -90,22 +102,15 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
 
     # Pins (routes that the user has fixed), next hops and subflow budgets are checked in this
     # order. Each check needs an otherwise valid plan, so it runs only if no violation is known.
-    violations = violations or pin_violations(context, plan) or _next_hop_conflicts(context, plan)
+    violations = violations or pin_violations(context, plan) or next_hop_conflicts(context, plan)
 
     # The objective `max_utilisation` occurs only on graphs, with a single step. Graphs have no
     # subflow budgets to check.
     if context.view.objective == "max_utilisation":
-        evaluation = utilisation_evaluation(instance, context, outcomes[0], violations)
-    else:
-        evaluation = completion_time_evaluation(
-            instance, context, outcomes, violations or _over_budget(instance, context, plan)
-        )
-
-    # The fluid simulation, with max-min fair sharing, gives the times of single flows and of jobs.
-    needs_simulation = instance.workload.fluid or instance.workload.jobs
-    if needs_simulation and not violations:
-        return _with_fluid_metrics(instance, plan, evaluation)
-    return evaluation
+        return utilisation_evaluation(instance, context, outcomes[0], violations)
+    return completion_time_evaluation(
+        instance, context, outcomes, violations or _over_budget(instance, context, plan)
+    )
 
 
 def _structural_violations(
@@ -135,16 +140,16 @@ def _without_loads(outcome: StepOutcome) -> StepOutcome:
 def _with_fluid_metrics(
     instance: FlowSplitting, plan: FlowPlan, evaluation: Evaluation
 ) -> Evaluation:
-    """Add the simulated flow and job completion times, or a note on why there are none."""
+    """Add the simulated flow completion times, or a note on why there are none."""
     try:
         metrics = {**evaluation.metrics, **fluid_metrics(instance, plan)}
     except CapabilityError as error:
-        note = f"Flow and job completion times were not computed: {error}."
+        note = f"Flow completion times were not computed: {error}."
         return evaluation.model_copy(update={"notes": (note,)})
     return evaluation.model_copy(update={"metrics": metrics})
 
 
-def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Violation, ...]:
+def next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Violation, ...]:
     """Return a violation for each switch with two next hops for a target, if that is forbidden."""
     # Under `per_target`, a switch forwards by destination alone, so it has one next hop per target.
     # The check applies to a `FabricPlan`, which routes on a leaf-spine fabric or a fat-tree.

@@ -13,7 +13,7 @@ from typing import Literal, TypeGuard
 import numpy as np
 from pydantic import Field
 
-from planner.models.base.arrays import Floats, Integers
+from planner.models.base.arrays import BoolArray, Floats, Integers
 from planner.models.base.artefacts import Plan
 from planner.models.base.record import Count, Record
 
@@ -152,11 +152,16 @@ def uses_ecmp(plan: object) -> TypeGuard[ExplicitPlan]:
 
 def pinned_part(plan: ExplicitPlan) -> ExplicitPlan:
     """Return the plan without the flows that it leaves to ECMP."""
-    is_pinned = plan.spine != LEFT_TO_ECMP
+    pinned = with_selected_rows(plan, plan.spine != LEFT_TO_ECMP)
+    return pinned.model_copy(update={"queue_pairs": 0, "hashed": False})
+
+
+def with_selected_rows[PlanT: ExplicitPlan](plan: PlanT, is_selected: BoolArray) -> PlanT:
+    """Return the plan with only some of its subflows."""
     # The columns of lanes are empty on a fabric without parallel links.
     columns = {
-        name: column[is_pinned]
+        name: column[is_selected]
         for name, column in plan
         if isinstance(column, np.ndarray) and len(column)
     }
-    return plan.model_copy(update=columns | {"queue_pairs": 0, "hashed": False})
+    return plan.model_copy(update=columns)

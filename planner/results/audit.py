@@ -62,7 +62,9 @@ def audit(
         raise _defect(method, "gave a plan that violates constraints", evaluation.violations)
 
     value = evaluation.objective.value
-    if answer.objective is not None and not matches(answer.objective, value, tolerance_of(problem)):
+    claimable = [value] if evaluation.surrogate is None else [value, evaluation.surrogate]
+    is_true = any(matches(answer.objective, each, tolerance_of(problem)) for each in claimable)
+    if answer.objective is not None and not is_true:
         claim = f"{evaluation.objective.name}: {answer.objective!r} claimed, {value!r} recomputed"
         wrong = Violation(code="objective-mismatch", constraint="objective", where=claim)
         raise _defect(method, "claimed a wrong objective", (wrong,))

@@ -29,8 +29,8 @@ def two_jobs(routes):
     }
 
 
-@pytest.mark.parametrize("data", [ROUNDS, two_jobs("per_flow"), two_jobs("per_target_or_ecmp")])
-def test_the_rows_and_the_winner_are_those_of_the_answer(data):
+def test_the_rows_and_the_winner_are_those_of_the_answer():
+    data = ROUNDS
     baseline = pl.solve(data).performance.baseline
     compared = pl.compare(data, ["auto", baseline.method])
     assert list(compared.to_frame().replayed) == pytest.approx([baseline.planned, baseline.value])
@@ -42,13 +42,16 @@ def test_the_rows_and_the_winner_are_those_of_the_answer(data):
         assert "replayed time" in text.splitlines()[0]
 
 
-def test_a_hash_that_ignores_nccls_connections_is_not_ranked_by_their_replay():
-    compared = pl.compare(two_jobs("per_flow"), ["auto", "ecmp"])
-    assert compared.rows[1].replayed is None
-    assert "best transfer time" in str(compared)
+@pytest.mark.parametrize("routes", ["per_flow", "per_target"])
+def test_jobs_have_the_times_of_the_answer_in_a_single_column(routes):
+    baseline = pl.solve(two_jobs(routes)).performance.baseline
+    compared = pl.compare(two_jobs(routes), ["auto", baseline.method])
+    values = [row.objective.value for row in compared.rows]
+    assert values == pytest.approx([baseline.planned, baseline.value])
+    assert "replayed time" not in str(compared)
 
 
-@pytest.mark.parametrize("data", [ROUNDS, two_jobs("per_flow"), two_jobs("per_target_or_ecmp")])
+@pytest.mark.parametrize("data", [ROUNDS, two_jobs("per_flow"), two_jobs("per_target")])
 def test_the_baseline_of_the_answer_is_found_by_its_replayed_time(data):
     baseline = pl.solve(data).performance.baseline
     compared = pl.compare(data, ["auto", baseline.method])

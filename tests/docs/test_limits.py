@@ -8,14 +8,14 @@ from planner.api.training.diagnosing import lighter_jobs
 from planner.models.entanglement_scheduling.costs import route_sizing
 from planner.models.entanglement_scheduling.proofs.diagnosis import cutoffs
 from planner.models.expert_placement.costs import sglang_memory
-from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation import fluid, job_replay
+from planner.models.flow_splitting.evaluation.simulation import pooling
 from planner.solvers.expert_placement.common import margins
 from planner.solvers.expert_placement.reporting import slots
 from planner.solvers.flow_splitting.baselines import queue_pairs
 from planner.solvers.flow_splitting.common import even_subflows, fair_time
 from planner.solvers.flow_splitting.reporting import fair_sharing, uneven_flows
 from planner.solvers.flow_splitting.search.graph import state
-from planner.solvers.flow_splitting.search.routes import partial_pinning
 from planner.solvers.gossip_rates.reporting import headline, replay, upgrade_gains
 from planner.solvers.gossip_rates.search.edges import fewer_links
 from planner.solvers.gossip_rates.search.rounds import cycle, matching_rounds
@@ -69,10 +69,9 @@ PHRASES = {
         f"save over {percent(margins.TIE)} of the time, or {percent(margins.NOTABLE_GAIN)} if",
     ],
     "reference/problems/flow_splitting.md": [
-        f"above {fluid.MAX_SIMULATED_FLOWS:,} flows",
-        f"or {queue_pairs.MAX_SIMULATED_SUBFLOWS:,} queue pairs",
-        f"last job by up to {percent(partial_pinning.MAX_DELAY - 1)}",
-        f"falls by at least {percent(partial_pinning.LARGE_GAIN)}",
+        f"over {pooling.MAX_EQUAL_FLOWS:,} equal flows ({pooling.MAX_EQUAL_HASHED_FLOWS:,} under",
+        f"or {pooling.MAX_UNEQUAL_FLOWS:,} unequal ones",
+        f"means of up to {job_replay.MAX_SAMPLES} samples",
         f"up to {fluid.MAX_SIMULATED_FLOWS:,} flows per step",
         f"at most {fair_time.MAX_FLOWS:,} flows",
         f"distinct sizes is at most {fair_time.MAX_WORK:,}.",

@@ -13,6 +13,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import count_of
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan, TieredPlan, pinned_part
 from planner.models.flow_splitting.plans.ecmp_step import Forwarding
 from planner.models.flow_splitting.plans.listing import list_subflows
@@ -57,8 +58,11 @@ def sample_count(view: View, plan: ExplicitPlan) -> int:
 
     # Estimate the hashed subflows. A flow has `queue_pairs` for each connection that NCCL opens.
     hashed_flows = np.bincount(plan.step[plan.spine == LEFT_TO_ECMP], minlength=len(view.steps))
-    connections = [np.max(step.connections) for step in view.steps]
-    subflows = plan.queue_pairs * int(hashed_flows @ connections)
+    connections = hashed_flows @ [np.max(step.connections) for step in view.steps]
+    if view.steps[0].phases:  # An all-to-all has fewer connections per flow than a ring beside it.
+        hashed = plan.flow[plan.spine == LEFT_TO_ECMP]
+        connections = np.full(len(hashed), count_of(view.steps[0].connections, hashed)).sum()
+    subflows = plan.queue_pairs * int(connections)
 
     # Estimate the groups, which are pairs of a source leaf and a target (a NIC or a leaf). A step
     # has no more groups than hashed flows, and `Forwarding` lists the paths of each, apart from
@@ -73,6 +77,19 @@ def sample_count(view: View, plan: ExplicitPlan) -> int:
     link_count = len(routes.rate)
     work_per_sample = subflows + len(view.steps) * link_count
     return min(max(SAMPLING_WORK // work_per_sample, MIN_SAMPLES), MAX_SAMPLES)
+
+
+def hashes_any_flow(view: View, plan: ExplicitPlan) -> bool:
+    """Return whether a plan leaves a flow to ECMP, or pins one to a failed link."""
+    if (plan.spine == LEFT_TO_ECMP).any():
+        return True
+
+    assert view.fabric is not None
+    for listed in list_subflows(view, pinned_part(plan)):
+        routes = Routes(view.fabric, listed.flows)
+        if np.isinf(routes.time(listed.routed(routes))):
+            return True
+    return False
 
 
 def forwarding(view: View, plan: ExplicitPlan) -> Iterator[Forwarding]:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
+from planner.models.base.measures import split_item
 from planner.models.base.performance import LATENCY_TIME
 from planner.models.base.quantities import PERCENT
 from planner.results import shown
@@ -63,6 +64,8 @@ class Limit:
             return False  # It only ranks the plans that were found.
         if is_optimised(table, self.series):
             return False  # The solver has already sought the best value.
+        if _item_bound(table, self.series) is not None:
+            return False  # A case that no bound rules out is undecided.
 
         # The solver knows of a limit only if the instance has a field for it, on the same side.
         # `table.measures` has the definition of each metric, which names that field.
@@ -146,15 +149,41 @@ def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> 
 def best_possible(choices: Choices, series: Series) -> Series:
     """Return the best value of each choice that its bounds allow; infinite without a bound.
 
-    A metric that the search does not improve keeps its values.
+    A metric that the search does not improve keeps its values, unless it has a bound of its own.
     """
     table = choices.table
+    if (bound_name := _item_bound(table, series)) is not None:
+        metric = table.series(series.name)
+        values = [_allowed_for_item(table, metric, bound_name, entry) for entry in table]
+        return choices.pooled(replace(series, values=values))
     if not is_optimised(table, series):
         return series
 
     metric = table.series(series.name)
     values = [_allowed_by_bound(table, metric, entry) for entry in table]
     return choices.pooled(replace(series, values=values))
+
+
+def _item_bound(table: CaseTable, series: Series) -> str | None:
+    """Return the metric that bounds a series of one item, such as a job, or of the worst item."""
+    name, item = split_item(series.name, table.measures)
+    itemised = table.measures[name].itemised if name in table.measures else None
+    if itemised is None or itemised.bound is None or series.sense != table.measures[name].sense:
+        return None
+    return f"{itemised.bound}.{item}" if item else itemised.bound
+
+
+def _allowed_for_item(table: CaseTable, metric: Series, bound_name: str, entry: Entry) -> Any:
+    """Return the best value that any plan of a case can give an item; infinite without a bound."""
+    row = entry.row
+    value = metric.values[entry.number]
+    if row is None or value is None or table.is_baseline(entry.number):
+        return value
+
+    bounds = [row.metrics.get(bound_name), -metric.sign * math.inf]
+    if metric.name in table.measures:  # The worst item is the objective, and so has its bound too.
+        bounds.append(row.bound)
+    return max((bound for bound in bounds if bound is not None), key=lambda x: metric.sign * x)
 
 
 def _allowed_by_bound(table: CaseTable, metric: Series, entry: Entry) -> Any:

@@ -29,6 +29,11 @@ from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.baselines.ecmp_jobs import (
+    Hashing,
+    ecmp_job_times,
+    last_job_spread,
+)
 from planner.solvers.flow_splitting.baselines.ecmp_sampling import Sampler, sample_plan
 from planner.solvers.flow_splitting.baselines.equal_split import best_igp, ecmp_plan
 from planner.solvers.flow_splitting.baselines.leaf_spine_hash import has_unequal_paths
@@ -124,7 +129,11 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return _equal_split_answer(instance, view.network)
     else:
         samplers = [Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
-        answer = _sampled_answer(instance, list(zip(samplers, subflows, strict=True)), draws, run)
+        steps = list(zip(samplers, subflows, strict=True))
+        if instance.workload.jobs:
+            answer = _replayed_answer(instance, steps, run)
+        else:
+            answer = _sampled_answer(instance, steps, draws, run)
     return replace(answer, warnings=(*answer.warnings, *_unused_limit(instance, per_connection)))
 
 
@@ -137,6 +146,23 @@ def _equal_split_answer(instance: FlowSplitting, network: ArcNetwork) -> Answer:
     notes = (OSPF_NOTE,) if routing.is_ospf else ()
     proofs = simple_proofs(instance.view)
     return answer_for(instance, plan, proofs, objective=routing.utilisation, notes=notes)
+
+
+def hashing_of(options: Mapping[str, Any]) -> Hashing:
+    """Return the setting that the method's valid options stand for."""
+    # The option `subflows` splits each queue pair further, which acts like more queue pairs.
+    count = int(options.get("queue_pairs", 1) * options.get("subflows", 1))
+    return Hashing(count, bool(options.get("weighted")), "queue_pairs" in options)
+
+
+def _replayed_answer(
+    instance: FlowSplitting, steps: Sequence[tuple[Sampler, PerFlow]], run: Run
+) -> Answer:
+    """Return one sample as the plan of concurrent jobs, with the statistics of their replays."""
+    answer = replace(_sampled_answer(instance, steps, 1, run), statistics={})
+    run.report("first sample", answer=answer)
+    spread = last_job_spread(ecmp_job_times(instance, hashing_of(run.options)))
+    return replace(answer, statistics={"completion_time": spread})
 
 
 def _sampled_answer(

@@ -2,35 +2,38 @@
 
 Each queue pair of a connection is hashed independently, so more of them balance the links better.
 `tune_queue_pairs` samples the completion time for each count from 1 to 16, and chooses the smallest
-count that ties with the best mean, within the 1 % that sampling may err. With concurrent jobs, it
-chooses the largest such count if the smallest slows any job.
+count that ties with the best mean, within the 1 % that sampling may err. Concurrent jobs are
+replayed with the largest count instead, which is halved for as long as no job suffers.
 
 Where paths differ in speed, ECMP is also tried with weights by link bandwidth. A *draw* is one
 random outcome of the hash, and a `Spread` has the mean and the standard error of a time over the
 draws.
 """
 
-from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass, replace
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
-from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
+from planner.models.flow_splitting.evaluation.job_groups import job_groups
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan
+from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import FailedLink, LeafSpine
 from planner.models.topologies.fabrics.unused import link_groups
 from planner.solvers.contract import Run, Spread
 from planner.solvers.flow_splitting.baselines import ecmp, ecmp_sampling
+from planner.solvers.flow_splitting.baselines.ecmp_jobs import (
+    Hashing,
+    ecmp_job_times,
+    ecmp_replay,
+    last_job_spread,
+)
 from planner.solvers.flow_splitting.common.answer import is_infeasible
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer, statistics
 from planner.solvers.flow_splitting.common.queue_pairs import (
     job_startups,
@@ -51,8 +54,6 @@ MAX_WORK = 25_000_000
 """Work for all counts together; larger counts are then left out."""
 MAX_ERROR = 0.01
 """Relative standard error above which a mean counts as noisy."""
-MAX_SIMULATED_SUBFLOWS = 1_000_000
-"""Queue pairs up to which the times of jobs under ECMP are simulated."""
 MAX_NEXT_HOPS = 50_000_000
 """Nodes times arcs of a graph, over all steps, up to which its next hops are listed."""
 
@@ -64,12 +65,12 @@ class Tuning:
     times: dict[int, Spread]
     """By queue pairs per connection."""
     count: int
-    """The smallest count within 1 % of the best mean; the largest if that one slows a job."""
+    """The smallest count within 1 % of the best mean, that slows no job."""
     limit: str
     """Why larger counts were not tried. It is empty if all were, and on InfiniBand, where all queue
     pairs to one target take the same route."""
     job_times: FloatArray | None = None
-    """Time[job] with `count` queue pairs, where there are jobs and they can be simulated."""
+    """Time[job] with `count` queue pairs, where there are jobs."""
     unweighted: "Tuning | None" = None
     """Plain ECMP, if these are the times of weighted ECMP."""
 
@@ -108,6 +109,8 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     view = instance.view
     if not ecmp.is_hashed(view) or not _can_sample(view) or is_infeasible(instance):
         return None
+    if instance.workload.jobs:
+        return _tune_for_jobs(instance)
 
     plain = _tune(instance, is_weighted=False)
     if plain is None or not ecmp.can_weight(instance):
@@ -148,8 +151,7 @@ def with_count_if_faster(instance: FlowSplitting, tuning: Tuning, count: int) ->
 
     job_times = None
     if tuning.job_times is not None:
-        with suppress(CapabilityError):  # There are too many flows to simulate.
-            job_times = ecmp_job_times(instance.under_nccl, count, tuning.is_weighted)
+        job_times = ecmp_job_times(instance.under_nccl, Hashing(count, tuning.is_weighted)).times
     return replace(tuning, count=count, job_times=job_times)
 
 
@@ -161,12 +163,6 @@ def _tune(instance: FlowSplitting, *, is_weighted: bool) -> Tuning | None:
 
     best_mean = min(time.mean for time in times.values())
     near_best = [count for count in times if times[count].mean <= (1 + MAX_ERROR) * best_mean]
-
-    # Each queue pair gets a fair share of a link, so the count changes how concurrent jobs fare.
-    if instance.workload.jobs:
-        with suppress(CapabilityError):  # There are too many flows to simulate.
-            count, job_times = _tune_for_jobs(instance, near_best, is_weighted)
-            return Tuning(times, count, limit, job_times)
     return Tuning(times, min(near_best), limit)
 
 
@@ -208,7 +204,7 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
         sampled_time = statistics(instance, by_draw_and_step, run.seed)["completion_time"]
 
         # Even a costly evaluation is worthwhile if it replaces a noisy mean by one of more draws.
-        is_noisy = sampled_time.stderr > MAX_ERROR * sampled_time.mean
+        is_noisy = (sampled_time.stderr or 0.0) > MAX_ERROR * sampled_time.mean
         if plan is not None and is_noisy and draws < MIN_SAMPLES:
             times[count] = _evaluated_time(instance, plan)
         else:
@@ -248,51 +244,45 @@ def _affordable_draws(work_per_draw: int) -> int:
     return min(max(draws, 1), ecmp.DRAWS)
 
 
-def _tune_for_jobs(
-    instance: FlowSplitting, counts: list[int], is_weighted: bool
-) -> tuple[int, FloatArray]:
-    """Return the smallest of `counts` if it slows no job, else the largest, with its time[job]."""
-    smallest = min(counts)
-    largest = max(counts)
-    times = {count: ecmp_job_times(instance, count, is_weighted) for count in {smallest, largest}}
+def _tune_for_jobs(instance: FlowSplitting) -> Tuning:
+    """Return the tuning by the replayed end of the last job."""
+    counts, limit = usable_counts(instance)
 
-    # The simulated times omit NCCL's start-up time[job], so it is added on both sides.
-    startups = job_startups(instance)
-    tolerated = NEGLIGIBLE_RATIO * (times[largest] + startups)
-    slows_a_job = (times[smallest] + startups > tolerated).any()
-    count = largest if slows_a_job else smallest
-    return count, times[count]
+    def tuning_of(*, is_weighted: bool) -> Tuning:
+        count = counts[-1]
+        while count > 1 and _slows_no_job(instance, Hashing(count // 2, is_weighted), counts[-1]):
+            count //= 2
+
+        # Without weights, one queue pair is NCCL's default, which answers quote.
+        listed = {each for each in counts if each >= count or (each == 1 and not is_weighted)}
+        replays = {each: ecmp_job_times(instance, Hashing(each, is_weighted)) for each in listed}
+        times = {each: last_job_spread(replays[each]) for each in sorted(listed)}
+        return Tuning(times, count, limit, replays[count].times)
+
+    plain = tuning_of(is_weighted=False)
+    if ecmp.can_weight(instance):
+        weighted = ecmp_job_times(instance, Hashing(counts[-1], is_weighted=True))
+        if weighted.last_end * (1 + MAX_ERROR) < plain.time:
+            return replace(tuning_of(is_weighted=True), unweighted=plain)
+    return plain
 
 
-def ecmp_job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatArray:
-    """Return the mean time[job] under ECMP with `count` queue pairs, by fluid simulation."""
-    times = [fluid.job_times(instance, plan) for plan in ecmp_plans(instance, count, is_weighted)]
-    return np.asarray(np.mean(times, axis=0))
+def _slows_no_job(instance: FlowSplitting, hashing: Hashing, largest_count: int) -> bool:
+    """Return whether the last job and each other one are about as fast as with a larger count."""
+    largest = ecmp_job_times(instance, hashing._replace(count=largest_count))
+    startups = job_startups(instance)  # The replayed times omit them.
+    tolerated = NEGLIGIBLE_RATIO * (largest.times + startups) - startups
+    tolerated = tolerated.clip(max=(1 + MAX_ERROR) * largest.last_end)
 
+    # Halving the count delays a job by about the deviation of its samples.
+    if (largest.times + largest.deviations > tolerated).any():
+        return False
 
-def ecmp_plans(instance: FlowSplitting, count: int, is_weighted: bool) -> Iterator[FlowPlan]:
-    """Yield the plans over which simulations of jobs under ECMP are averaged.
-
-    Raises `CapabilityError` if `count` queue pairs are too many to simulate.
-    """
-    (step,) = instance.view.steps
-    (connections,) = ecmp.nccl_connections(instance)
-    subflows = int(np.full(len(step.traffic), count * connections).sum())
-    if subflows > MAX_SIMULATED_SUBFLOWS:
-        raise CapabilityError("there are too many queue pairs to simulate")
-
-    plan = ecmp.as_plan(instance, {"queue_pairs": count, "weighted": is_weighted})
-    if plan is not None:
-        yield plan
-        return
-
-    # No plan can express this hash, so draw the paths here.
-    sampler = ecmp_sampling.Sampler(instance.view, step, is_weighted=is_weighted)
-    steps = [(sampler, count * connections)]
-    rng = Run().rng("ecmp")
-    for _ in fluid.samples_for(subflows):
-        sample, _link_times = ecmp_sampling.sample_plan(instance, steps, rng)
-        yield sample
+    # Small groups are quicker to replay, and suffer sooner.
+    for group in sorted(job_groups(instance), key=lambda group: len(group.flows)):
+        if (ecmp_replay(group.instance, hashing).job_times > tolerated[group.jobs]).any():
+            return False
+    return True
 
 
 def format_time(instance: FlowSplitting, time: float) -> str:

@@ -14,6 +14,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import Flows
@@ -31,7 +32,6 @@ from planner.solvers.flow_splitting.common.answer import (
     simple_proofs,
     unreachable_answer,
 )
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 
 

@@ -15,6 +15,7 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import agrees, lower
 from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed
 from planner.models.flow_splitting.network.traffic import LISTABLE, AllPairs, Step
@@ -28,7 +29,6 @@ from planner.models.flow_splitting.proofs.reachability import explain_unreachabl
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_link_time
 
 StepPlanner = Callable[[View, Fabric, Step], Routed]

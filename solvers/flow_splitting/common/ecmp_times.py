@@ -23,7 +23,7 @@ def hashed_answer(
     link_time = link_times(instance.view, plan, steps)
     spread = statistics(instance, link_time, seed=0)["completion_time"]
     proofs = simple_proofs(instance.view)
-    spreads = {"completion_time": spread}
+    spreads = {"paced_time" if instance.workload.jobs else "completion_time": spread}
     return answer_for(instance, plan, proofs, objective=spread.mean, statistics=spreads)
 
 
@@ -41,20 +41,21 @@ def statistics(
     total_nic_time = np.array([host_time(view, step) or 0.0 for step in view.steps]) @ repeat
 
     times = np.maximum(link_time, nic) @ repeat
-    spreads = {"completion_time": _spread(times, seed)}
+    spreads = {"completion_time": spread_of(times, seed)}
 
     # Without this, a study would set one sample with start-up beside the mean without it.
     if with_startup:
         startup = startup_time(instance, float(total_nic_time))
         if startup is not None:
-            spreads["alpha_beta_time"] = _spread(times + startup, seed)
+            spreads["alpha_beta_time"] = spread_of(times + startup, seed)
 
     if total_nic_time > 0:
-        spreads["load_ratio"] = _spread(link_time @ repeat / total_nic_time, seed)
+        spreads["load_ratio"] = spread_of(link_time @ repeat / total_nic_time, seed)
     return spreads
 
 
-def _spread(values: FloatArray, seed: int) -> Spread:
+def spread_of(values: FloatArray, seed: int) -> Spread:
+    """Return the statistics of the values of independent samples."""
     low, high = np.quantile(values, [0.05, 0.95])
     deviation = float(values.std(ddof=1)) if len(values) > 1 else 0.0
     return Spread(

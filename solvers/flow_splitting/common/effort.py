@@ -1,6 +1,9 @@
 """Running-time estimates, which decide whether solving and verifying need a worker process."""
 
+import numpy as np
+
 from planner.models.flow_splitting.evaluation.fluid import MAX_SIMULATED_FLOWS
+from planner.models.flow_splitting.evaluation.simulation.pooling import pooled_phases
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plans.hashing import SAMPLING_WORK
 from planner.models.flow_splitting.view import View
@@ -47,13 +50,15 @@ def verification_seconds(instance: FlowSplitting, answer: Answer) -> float:
     if view.may_hash:  # A sampled subflow costs about a tenth of a listed one.
         subflows += SAMPLING_WORK // 10
 
-    simulated = sum(
-        len(step.traffic) for step in view.steps if len(step.traffic) <= MAX_SIMULATED_FLOWS
-    )
-    simulations = 0
+    simulated = 0
     if instance.workload.jobs:  # Jobs are simulated together, and then each alone.
-        simulations = 2
+        (step,) = view.steps
+        flows = np.array([len(phase.traffic) for phase in step.phase_steps])
+        is_pooled = pooled_phases(step, is_random=False)
+        simulated = 2 * int(flows[~is_pooled].sum())
+        subflows += 3 * int(flows[is_pooled].sum())
     elif instance.workload.fluid:
-        simulations = 1
+        flow_counts = [len(step.traffic) for step in view.steps]
+        simulated = sum(count for count in flow_counts if count <= MAX_SIMULATED_FLOWS)
 
-    return SECONDS_PER_SUBFLOW * subflows + SECONDS_PER_SIMULATED_FLOW * simulated * simulations
+    return SECONDS_PER_SUBFLOW * subflows + SECONDS_PER_SIMULATED_FLOW * simulated

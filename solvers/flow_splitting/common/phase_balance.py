@@ -89,24 +89,14 @@ class PhaseBalance:
         self._link_load = np.zeros((len(groups.rate), subflow_load.shape[1]))
         np.add.at(self._link_load, self._links, self._group_load[None])
 
-    @property
-    def is_overloaded(self) -> bool:
-        """Whether some link needs longer than `max_link_time`."""
-        return bool((self._link_load[:, -1] > self._capacity).any())
-
-    def descend(
-        self, run: Run, rng: np.random.Generator, max_work: float, overload_price: float = np.inf
-    ) -> None:
-        """Move the groups on costly links, for as long as the cost falls and `work` allows.
-
-        A link's load beyond `max_link_time` costs `overload_price` times its share of the limit.
-        """
+    def descend(self, run: Run, rng: np.random.Generator, max_work: float) -> None:
+        """Move the groups on costly links, for as long as the cost falls and `work` allows."""
         every_link = np.arange(len(self._capacity))
         best_cost = np.inf
         stalled_rounds = 0
 
         while stalled_rounds < PATIENCE:
-            link_cost = self._cost(self._link_load, every_link, overload_price)
+            link_cost = self._cost(self._link_load, every_link)
             cost = link_cost.sum()
             stalled_rounds = 0 if cost < PROGRESS_FACTOR * best_cost else stalled_rounds + 1
             best_cost = min(best_cost, cost)
@@ -119,9 +109,9 @@ class PhaseBalance:
             for group in movers.tolist():
                 if self.work >= max_work or run.stopping():
                     return
-                self._move(group, rng, overload_price)
+                self._move(group, rng)
 
-    def _move(self, group: int, rng: np.random.Generator, overload_price: float) -> None:
+    def _move(self, group: int, rng: np.random.Generator) -> None:
         """Give a group a random one of its cheapest permitted routes."""
         links, is_barred = self._groups.options(group, self.route, self._links)
         self.work += self._groups.move_work + links.size * len(self._timeline.weight)
@@ -131,7 +121,7 @@ class PhaseBalance:
         self._link_load[self._links[:, group]] -= load
         load_before = self._link_load.take(links, axis=0)  # By [hop, route, part of the load].
         loads = np.array([load_before, load_before + load])
-        cost_before, cost_after = self._cost(loads, links, overload_price)
+        cost_before, cost_after = self._cost(loads, links)
         added_cost = (cost_after - cost_before).sum(axis=0)
         added_cost[is_barred] = np.inf
 
@@ -142,7 +132,7 @@ class PhaseBalance:
             self._links[:, group] = links[:, self.route[group]]
         self._link_load[self._links[:, group]] += load
 
-    def _cost(self, load: FloatArray, links: IntArray, overload_price: float) -> FloatArray:
+    def _cost(self, load: FloatArray, links: IntArray) -> FloatArray:
         """Return the cost of links with load[..., part].
 
         A phase's slowdown on a link is its time there over its ideal time. Each phase that uses the
@@ -153,8 +143,7 @@ class PhaseBalance:
         is_slowed = (load[..., phase_count:-1] > 0) & (slowdown > TIME_SLACK)
         delay = np.where(is_slowed, np.square(np.square(slowdown)) - 1, 0.0)
 
-        overload = np.maximum(load[..., -1] / self._capacity[links] - 1, 0.0)
-        overload[overload > 0] *= overload_price
+        overload = np.where(load[..., -1] > self._capacity[links], np.inf, 0.0)
         return np.asarray(delay @ self._timeline.weight + overload)
 
 

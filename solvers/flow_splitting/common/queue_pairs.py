@@ -3,8 +3,8 @@
 import numpy as np
 
 from planner.models.flow_splitting.evaluation import startup
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 
 QUEUE_PAIR_COUNTS = (1, 2, 4, 8, 16)
 PACKET_BYTES = 4096

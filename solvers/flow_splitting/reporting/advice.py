@@ -4,7 +4,7 @@ Tuned ECMP (`Tuning`) needs only a number of queue pairs (the export `nccl-env`)
 needs routes in the switches (`frr-policy`) or control over paths. The plan is therefore advised
 only if it gains 5 % (`NEGLIGIBLE_RATIO`), for the whole workload or for one job. A gain is the time
 of ECMP over that of the plan. Both include the start-up time, which no routing changes. With
-several jobs or uneven flows, both are the simulated end of the last one, where that is known.
+jobs or uneven flows, both are the simulated end of the last one, where that is known.
 
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. Each function
 returns a changed copy of the answer's `Headline`, called `summary`, whose first baseline is tuned
@@ -33,7 +33,7 @@ from planner.solvers.flow_splitting.reporting.deployment import (
     with_remark,
 )
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows, routed_flows
-from planner.solvers.flow_splitting.reporting.job_times import JobTimes, job_times
+from planner.solvers.flow_splitting.reporting.job_times import ComparedJob, job_times
 from planner.solvers.headline import Headline, Outcome
 
 MAX_LOSS = 1.01
@@ -62,7 +62,10 @@ def with_advice(
     workload_gain = ecmp_time / (plan_time or 1.0)  # The time is 0 without traffic.
 
     jobs = job_times(instance, outcome, tuning)
-    if _no_job_gains(instance, summary, jobs):
+    if any(job.startup for job in jobs):
+        last_hashed = max((job.hashed or 0.0) + job.startup for job in jobs)
+        workload_gain = last_hashed / max(job.planned + job.startup for job in jobs)
+    if _no_job_gains(instance, jobs):
         return _advising_ecmp(instance, plan, replace(summary, reason=NO_JOB_GAINS), tuning)
 
     # If the workload as a whole neither gains nor loses, the gain of one job justifies the plan.
@@ -87,7 +90,7 @@ def with_advice(
     # ECMP that is weighted by link bandwidth needs more than `nccl-env`, so the remark `SMALL_GAIN`
     # would be wrong for it. Advise it directly instead, as also if the last job ends no sooner, or
     # if uneven flows were replayed.
-    replay_favours_ecmp = summary.compared is not None and not (jobs and is_faster)
+    replay_favours_ecmp = summary.compared is not None or (bool(jobs) and not is_faster)
     if (tuning.is_weighted or replay_favours_ecmp) and not is_worthwhile:
         return _advising_ecmp(instance, plan, summary, tuning)
 
@@ -123,7 +126,7 @@ def with_static_routes_advice(
     """Advise InfiniBand's static routes if a replay shows no gain, or say that no paths load."""
     (static,) = summary.baselines
     jobs = job_times(instance, outcome, tuning)
-    suffices = _no_job_gains(instance, summary, jobs)
+    suffices = _no_job_gains(instance, jobs)
     if summary.compared and static.figure and not jobs and not instance.pin:
         suffices = static.figure < NEGLIGIBLE_RATIO * summary.compared
     if sprays_packets(outcome) or not suffices:
@@ -135,14 +138,14 @@ def with_static_routes_advice(
     return replace(summary, decision="Keep the static routes", baselines=[static], exports=[])
 
 
-def _no_job_gains(instance: FlowSplitting, summary: Headline, jobs: list[JobTimes]) -> bool:
+def _no_job_gains(instance: FlowSplitting, jobs: list[ComparedJob]) -> bool:
     """Return whether the plan speeds up none of several jobs, and has no pins to justify it."""
-    if summary.compared is None or not jobs or instance.pin:
+    if not jobs or instance.pin:
         return False
     return not any(job.gain > 1 and _differs(instance, job) for job in jobs)
 
 
-def _differs(instance: FlowSplitting, job: JobTimes) -> bool:
+def _differs(instance: FlowSplitting, job: ComparedJob) -> bool:
     """Return whether the job's row shows different times for the plan and for ECMP."""
     if job.hashed is None:
         return False
@@ -168,7 +171,8 @@ def _advising_ecmp(
 ) -> Headline:
     """Advise tuned ECMP instead of the plan."""
     decision = f"{ecmp_instruction(tuning)} instead of pinning {routed_flows(instance)}"
-    if summary.compared is not None:  # The replay rules out only this plan, not pinning as such.
+    # A replay rules out only this plan, not pinning as such.
+    if summary.compared is not None or instance.workload.jobs:
         decision = f"{ecmp_instruction(tuning)} instead of deploying this plan"
     exports = ["nccl-env"]
     if uses_ecmp(plan):  # `nccl-env` would set the plan's queue pairs, not those of tuned ECMP.
@@ -185,7 +189,9 @@ def _advising_ecmp(
     return replace(summary, decision=decision, baselines=baselines, exports=exports)
 
 
-def with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[JobTimes]) -> Headline:
+def with_slower_jobs(
+    instance: FlowSplitting, summary: Headline, jobs: list[ComparedJob]
+) -> Headline:
     """Name the job that loses most, if it loses 5 %, and count all that are slower."""
     losers = [job for job in jobs if job.gain < 1 and _differs(instance, job)]
     if len(jobs) < 2 or not losers:

@@ -7,7 +7,7 @@ Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection. A `T
 
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins.
 
-Several jobs, and uneven flows, are compared by the simulated end of the last one. The plan's end is
+Uneven flows are compared by the simulated end of the last one. The plan's end is
 then `summary.compared`, and that of a baseline is its `figure`.
 """
 
@@ -43,16 +43,21 @@ from planner.solvers.headline import Baseline, Headline, Outcome
 ONE_PORT = "each flow has only one port, because `workload.chooses_ports` is true"
 
 
-def against_ecmp(
-    instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome
-) -> Headline:
-    """Return the summary with tuned ECMP as its baseline, and with the advice that follows."""
+def tuning_for(instance: FlowSplitting, plan: FlowPlan) -> Tuning | None:
+    """Return the tuned ECMP with which a plan is compared."""
     tuning = tune_queue_pairs(instance)
     if tuning is not None and uses_ecmp(plan):
         # The plan may use more queue pairs than tuned ECMP. If these speed up ECMP too, it gets
         # the same number, so that the comparison shows only what the routes gain.
-        tuning = with_count_if_faster(instance, tuning, plan.queue_pairs)
+        return with_count_if_faster(instance, tuning, plan.queue_pairs)
+    return tuning
 
+
+def against_ecmp(
+    instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome
+) -> Headline:
+    """Return the summary with tuned ECMP as its baseline, and with the advice that follows."""
+    tuning = tuning_for(instance, plan)
     rows = [*summary.details, *job_rows(instance, outcome, tuning)]
 
     # On a fabric with planes, stock NCCL stripes each flow over all ports of its NIC. If the plan
@@ -74,7 +79,7 @@ def against_ecmp(
     # A plan hashes uniformly. Without pins it is thus tuned ECMP itself, unless that has weights.
     is_tuned_ecmp = uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan)
     tuned_makespan = None
-    if instance.workload.jobs or not is_tuned_ecmp:
+    if not is_tuned_ecmp:
         summary, tuned_makespan = with_replay(instance, plan, summary, outcome, tuning)
 
     changes = _change_rows(instance, outcome, tuning, is_replayed=tuned_makespan is not None)
@@ -128,8 +133,7 @@ def _change_rows(
             makespan = ecmp_makespan(changed, outcome, after, after.count)
             if makespan is None:
                 continue
-            last = "job" if instance.workload.jobs else "flow"
-            effect = f"ends the last {last} after {format_time(instance, makespan)}"
+            effect = f"ends the last flow after {format_time(instance, makespan)}"
 
         unneeded = " and no routes" if after.is_weighted else ", no weights and no routes"
         text = f"{after.scheme} {effect} with {counted(after.count, 'queue pair')}{unneeded}"
@@ -149,6 +153,8 @@ def _ecmp_baselines(
     if instance.pin:
         name += " without `pin`"
     note = f"{tuning.count} queue pairs" if tuning.count > 1 else "1 queue pair, NCCL's default"
+    if instance.workload.jobs and (error := tuning.times[tuning.count].stderr):
+        note += f"; standard error {format_time(instance, error)}"
     tuned = Baseline(
         name=name,
         short="tuned ECMP",

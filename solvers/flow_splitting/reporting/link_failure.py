@@ -29,11 +29,8 @@ from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
 from planner.solvers.flow_splitting.baselines.ecmp_sampling import Sampler
-from planner.solvers.flow_splitting.baselines.queue_pairs import (
-    format_time,
-    tune_queue_pairs,
-    with_count_if_faster,
-)
+from planner.solvers.flow_splitting.baselines.queue_pairs import format_time
+from planner.solvers.flow_splitting.reporting.ecmp_comparison import tuning_for
 
 MIN_SAMPLES = 50
 MAX_SAMPLES = 2_000
@@ -68,6 +65,8 @@ def failure_report(
 
         failed, tried = worst_failure(instance.view, plan, counts, follows_plan=name == "Plan")
         after = format_time(instance, failed + startup) if np.isfinite(failed) else "no path"
+        if instance.workload.jobs and np.isfinite(failed):  # Failures are timed without a replay.
+            after = f"at least {after}"
         return (
             f"{name}, {quantity} with {setting}: {format_time(instance, intact + startup)}; "
             f"after the worst link failure ({tried:,} tried), {after}."
@@ -75,9 +74,7 @@ def failure_report(
 
     # Tuning chooses a `count` of queue pairs for ECMP, and gives its `time`. It returns `None` if
     # flows are not hashed, or are too many.
-    tuning = tune_queue_pairs(instance)
-    if tuning is not None and uses_ecmp(plan):  # The answer's baseline has this count too.
-        tuning = with_count_if_faster(instance, tuning, plan.queue_pairs)
+    tuning = tuning_for(instance, plan)
 
     # Tuned ECMP may weight its hash by bandwidth. Failures are sampled with a uniform hash, so the
     # intact time must be that of the unweighted variant, `plain`.

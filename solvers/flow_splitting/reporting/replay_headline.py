@@ -1,7 +1,8 @@
 """Chooses whether the headline compares the plan with tuned ECMP by makespans or by paced times.
 
-A headline starts with paced times. It changes to makespans if both are simulated, and there are
-several jobs or the replay changes a time. The answer's table keeps the plan's paced time.
+A headline starts with paced times. It changes to makespans if both are simulated, and the
+replay changes a time. The answer's table keeps the plan's paced time. Jobs need no such choice, as
+their objective is replayed.
 """
 
 import math
@@ -23,7 +24,6 @@ LAST_JOB_GAIN = "the last job finishes {difference} than with {baseline}"
 LAST_FLOW_GAIN = "the plan is {difference} than {baseline} under fair sharing"
 
 # Remarks below the table.
-JOBS_REPLAYED = "Each baseline is replayed too, until the last job ends."
 FLOWS_REPLAYED = "The plan and each baseline are replayed with a fair share for every queue pair."
 PACED = "The gain assumes paced senders."
 
@@ -42,18 +42,17 @@ def with_replay(
     instance: FlowSplitting, plan: FlowPlan, headline: Headline, outcome: Outcome, tuning: Tuning
 ) -> tuple[Headline, float | None]:
     """Return the new headline, and tuned ECMP's makespan if that headline compares makespans."""
+    if instance.workload.jobs:
+        return replace(headline, gain=LAST_JOB_GAIN), None
+
     makespans = _makespans(instance, plan, outcome, tuning)
     if makespans is None:
         return _by_paced_times(instance, headline, outcome, tuning), None
     startup = stated_startup(instance, outcome.metrics)
     paced = _Times(plan=outcome.value + startup, ecmp=tuning.time + startup)
 
-    # Several jobs are always compared by the last one. Other traffic may keep its paced times.
-    if len(instance.workload.jobs) <= 1 and paced.matches(makespans):
+    if paced.matches(makespans):
         return headline, None  # The gain holds with and without pacing.
-
-    if instance.workload.jobs:
-        return _by_last_job(headline, makespans.plan), makespans.ecmp
     return _by_last_flow(headline, makespans.plan, paced.plan), makespans.ecmp
 
 
@@ -79,12 +78,6 @@ def _by_paced_times(
 def with_pacing_remark(instance: FlowSplitting, headline: Headline) -> Headline:
     """Add the remark that the gain assumes pacing, if the flows are uneven."""
     return with_remark(headline, PACED) if has_uneven_flows(instance) else headline
-
-
-def _by_last_job(headline: Headline, makespan: float) -> Headline:
-    """Compute the gain from the plan's `makespan`, and word it for jobs."""
-    headline = replace(headline, compared=makespan, gain=LAST_JOB_GAIN)
-    return with_remark(headline, JOBS_REPLAYED)
 
 
 def _by_last_flow(headline: Headline, makespan: float, paced_time: float) -> Headline:

@@ -37,11 +37,14 @@ MIN_STRETCH = 1.001
 
 
 def has_uneven_flows(instance: FlowSplitting) -> bool:
-    """Return whether the workload lists flows that differ in size, or in their number per NIC."""
-    jobs = instance.workload.jobs or (instance.workload,)
-    has_generated_flows = any(job.collective or job.training for job in jobs)
+    """Return whether the workload lists flows that differ in size, or in their number per NIC.
+
+    Jobs do not count, since their objective is replayed already.
+    """
+    workload = instance.workload
+    has_generated_flows = workload.collective or workload.training
     has_individual_flows = is_hashed(instance.view)  # Otherwise they are aggregate demands.
-    if has_generated_flows or not has_individual_flows:
+    if workload.jobs or has_generated_flows or not has_individual_flows:
         return False
 
     (step,) = instance.view.steps  # Only generated flows can have several steps.

@@ -21,13 +21,11 @@ def solved(spines, **workload):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(
-    ("workload", "row"),
-    [({"collective": RING}, "this plan"), ({"jobs": JOBS}, "this plan, replayed")],
-)
-def test_every_view_has_the_times_of_the_table(workload, row, tmp_path):
+@pytest.mark.parametrize("workload", [{"collective": RING}, {"jobs": JOBS}])
+def test_every_view_has_the_times_of_the_table(workload, tmp_path):
     result = solved({"spines": 4, "link_rate": "100G"}, routes="per_target", **workload)
     times = {cells[0]: cells[-2] for cells in answer_of(result).comparison.rows}
+    row = "this plan"
     assert compared_loads(result).totals == {"plan": times[row], "tuned ECMP": times["tuned ECMP"]}
 
     for name, options in (("nccl-env", {}), ("frr-policy", {"example": True})):

@@ -15,13 +15,17 @@ def test_of_parallel_links_the_fastest_fails():
     assert result.value == pytest.approx(15 / (10 + 20))
 
 
-@pytest.mark.parametrize(("joined", "paths"), [(False, "20,000"), (True, "80,000")])
-def test_a_path_may_change_planes_only_if_they_are_joined(joined, paths):
-    """5,000 spines in each of 4 planes; joined, a path comes down in any of the 4."""
-    topology = {"kind": "leaf_spine", "leaves": 2, "spines": 5_000, "hosts_per_leaf": 1}
+@pytest.mark.parametrize(
+    ("joined", "paths", "planes"),
+    [(False, "80,000", "8 (`planes`)"), (True, "640,000", "64 (`planes`, up and down)")],
+)
+def test_a_path_may_change_planes_only_if_they_are_joined(joined, paths, planes):
+    """10,000 spines in each of 8 planes; joined, a path comes down in any of the 8."""
+    topology = {"kind": "leaf_spine", "leaves": 2, "spines": 10_000, "hosts_per_leaf": 1}
     topology |= {"link_rate": "1 GB/s", "nic_rate": "1 GB/s"}
-    topology["planes"] = {"count": 4, "joined": joined}
+    topology["planes"] = {"count": 8, "joined": joined}
     workload = {"flows": [{"from": "host0", "to": "host1", "size": "1 GB"}]}
 
-    with pytest.raises(pl.InputError, match=f"two hosts have {paths} paths"):
+    with pytest.raises(pl.InputError, match=f"two hosts have {paths} paths") as refusal:
         pl.load({"problem": "flow_splitting", "topology": topology, "workload": workload})
+    assert f"10,000 (`spines`) x {planes}" in str(refusal.value)

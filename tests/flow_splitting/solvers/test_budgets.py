@@ -12,10 +12,10 @@ from planner.api.request import Request
 from planner.api.running import run_method
 from planner.models.base.grouping import order_by
 from planner.models.flow_splitting import Instance
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.solvers.contract import Answer, Budget, Method, Run
 from planner.solvers.flow_splitting import METHODS
 from planner.solvers.flow_splitting.common import flow_classes
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.search.fabric import routing
 from planner.solvers.flow_splitting.search.fabric.initial_plan import report_initial_plan
 from planner.solvers.flow_splitting.search.fabric.unsplittable import exact_search

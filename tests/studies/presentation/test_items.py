@@ -109,15 +109,42 @@ def test_a_sample_of_ecmp_gives_way_to_the_mean():
     assert set(run.series("job_slowdowns.pair").values) == {1}
 
 
+@pytest.mark.exhaustive
 def test_the_fewest_cables_within_a_limit_on_one_job():
     choose = {"minimise": "cables", "at_most": {"job_times.far": "7 s", "switch_ports": 8}}
     axes = {SPINES: [2, 3, 4]} | SPINE_FAILURES
     run = pl.study(fabric(NEAR, FAR), axes=axes, choose=choose).run(1)
     assert run.headline.startswith("Use 3 spines (9 cables): the fewest cables")
     assert cells(run.decision.table(), "transfer time of job far (s)") == ["12", "6", "4"]
-    assert run.notes[-1].endswith("the limit on the transfer time of job far was only checked.")
+    assert cells(run.decision.table(), "verdict") == ["misses", "chosen", "meets"]
     assert cells(run.answer.cases(), "transfer time of job far (s)")[:3] == ["6", "12", "12"]
     assert cells(run.answer.cases(), "cables")[:3] == ["6", "6", "6"]
+
+
+def test_a_job_misses_its_limit_only_if_its_bound_does():
+    # Alone, `left` takes 3 s. On the one spine it takes 6 s, as `right` is not made to wait.
+    pair = job("left", "30 GB", (0, 4)), job("right", "30 GB", (1, 5))
+
+    def verdicts(name, limit):
+        choose = {"minimise": "cables", "at_most": {name: limit}}
+        return pl.study(fabric(*pair), axes={SPINES: [1]}, choose=choose).run(1).decision.verdicts()
+
+    assert verdicts("job_times.left", "4 s") == ["undecided"]
+    assert verdicts("job_times.left", "2 s") == ["misses"]
+    assert verdicts("job_times", "4 s") == ["misses"]
+
+
+@pytest.mark.exhaustive
+def test_a_limit_is_checked_on_ecmp_if_the_answer_advises_that():
+    # Routes put two of three flows on one spine, for 6 s. Hashing spreads them nearly evenly.
+    three = job("three", "30 GB", (0, 4), (1, 5), (2, 6))
+    data = fabric(job("short", "1 GB", (8, 9)), three)
+    data["workload"]["routes"] = "per_target"
+    choose = {"minimise": "cables", "at_most": {"job_times.three": "5.5 s"}}
+    run = pl.study(data, axes={SPINES: [2]}, choose=choose).run(1)
+    assert run.series("objective").values == pytest.approx([6])
+    assert 4.5 < run.series("job_times.three").values[0] < 5.5
+    assert run.decision.verdicts() == ["chosen"]
 
 
 def test_the_tightest_limit_on_ports_does_not_name_the_worst_failure():
@@ -241,7 +268,10 @@ def test_the_example_of_the_fewest_cables(tmp_path):
     run = pl.study(EXAMPLES / "fewest_cables.yaml").run(1, store=tmp_path / "s.db")
     table = run.decision.table()
     assert cells(table, "cables") == ["16", "12", "8", "16", "8"]
-    assert cells(table, "transfer time of job experts (s)") == ["1.1", "1.6", "3.2", "1.6", "1.1"]
+    # Where routes gain under 5 %, ECMP is advised, and the time is that under ECMP.
+    times = map(float, cells(table, "transfer time of job experts (s)"))
+    for time, least in zip(times, [1.1, 1.6, 3.2, 1.6, 1.1], strict=True):
+        assert least <= time < 1.05 * least
     assert cells(table, "verdict") == ["meets", "chosen", "misses", "meets", "misses"]
     (panel,) = pictures(run.answer)[0].figure.axes
     labels = {" ".join(text.get_text().split()) for text in panel.texts}

@@ -37,10 +37,10 @@ def simulation_on_fabric(
 
     # Flows that use no fabric link are not in the plan, but they still load their hosts. They are
     # given the route 0, on which a flow within one leaf has only padding links.
-    local = np.setdiff1d(np.arange(len(flows)), routes.flows_to_route)
+    local = np.flatnonzero(np.bincount(routes.flows_to_route, minlength=len(flows)) == 0)
     flow = np.append(subflows.flow, local)
     size = np.append(subflows.size, flows.size[local])
-    links = routes.links(flow, np.append(subflows.route, np.zeros_like(local)))
+    links = list(routes.links(flow, np.append(subflows.route, np.zeros_like(local))))
     rate = routes.rate
 
     host_count = len(fabric.host_leaf)
@@ -50,7 +50,7 @@ def simulation_on_fabric(
             links, rate = _with_host_hop(links, rate, host[flow], nic_rates)
 
     links, rate = _with_scale_up_hops(instance, flows, flow, links, rate)
-    return FluidSimulation(flow, size, links, rate, precision)
+    return FluidSimulation(flow, size, np.array(links), rate, precision)
 
 
 def simulation_on_graph(
@@ -72,9 +72,10 @@ def simulation_on_graph(
     # links[hop, subflow]; arc a is link a + 1, as 0 is padding.
     hops = np.diff(step_plan.path_start)
     subflow = np.repeat(np.arange(len(hops)), hops)
-    links = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
+    arcs = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
     position_on_path = rank_by(subflow)  # For [0, 0, 0, 1, 1], this is [0, 1, 2, 0, 1].
-    links[position_on_path, subflow] = step_plan.arcs + 1
+    arcs[position_on_path, subflow] = step_plan.arcs + 1
+    links = list(arcs)
     rate = np.append(np.inf, view.network.rate)
 
     if view.hosts is not None:
@@ -82,7 +83,8 @@ def simulation_on_graph(
             links, rate = _with_host_hop(links, rate, host[flow], view.hosts.nic)
         if flows.job is not None:  # A job's phase may consist of flows within servers.
             links, rate = _with_scale_up_hops(instance, flows, flow, links, rate)
-    return FluidSimulation(flow, size, links, rate, precision)
+    stacked = np.array(links, dtype=np.int64).reshape(len(links), len(flow))
+    return FluidSimulation(flow, size, stacked, rate, precision)
 
 
 def add_phases(simulation: FluidSimulation, view: View, step: Step) -> None:
@@ -101,14 +103,15 @@ def add_phases(simulation: FluidSimulation, view: View, step: Step) -> None:
     if is_limited.any():
         own_link = np.where(is_limited, np.cumsum(is_limited) - 1, -1)
         chain_rate = flows.size[is_limited] / chain_time[is_limited]
-        simulation.links, simulation.rate = _with_host_hop(
-            simulation.links, simulation.rate, own_link[simulation.flow], chain_rate
+        links, simulation.rate = _with_host_hop(
+            list(simulation.links), simulation.rate, own_link[simulation.flow], chain_rate
         )
+        simulation.links = np.array(links)
 
 
 def _with_scale_up_hops(
-    instance: FlowSplitting, flows: Flows, flow: IntArray, links: IntArray, rate: FloatArray
-) -> tuple[IntArray, FloatArray]:
+    instance: FlowSplitting, flows: Flows, flow: IntArray, links: list[IntArray], rate: FloatArray
+) -> tuple[list[IntArray], FloatArray]:
     """Return `links` and `rate` with the hops within servers, given flow[subflow]."""
     server_rates = scale_up_rates(instance.workload, instance.topology)
     if not np.isfinite(server_rates).any():
@@ -124,11 +127,11 @@ def _with_scale_up_hops(
 
 
 def _with_host_hop(
-    links: IntArray, rate: FloatArray, host: IntArray, host_rate: FloatArray
-) -> tuple[IntArray, FloatArray]:
+    links: list[IntArray], rate: FloatArray, host: IntArray, host_rate: FloatArray
+) -> tuple[list[IntArray], FloatArray]:
     """Return `links` and `rate` with one more hop, over a new link for every host.
 
     Each subflow uses the link of host[subflow], or none where that is -1.
     """
     hop = np.where(host < 0, 0, len(rate) + host)
-    return np.vstack([links, hop]), np.append(rate, host_rate)
+    return [*links, hop], np.append(rate, host_rate)

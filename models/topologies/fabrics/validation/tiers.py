@@ -8,6 +8,7 @@ With *rails*, the k-th NIC of every server is cabled to a leaf of rail k. A fabr
 Each check yields an `Issue` per error. A `Loc` is the path of the field within `topology`.
 """
 
+import math
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
@@ -15,7 +16,7 @@ from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 from planner.models.topologies.fabrics.validation.links import Loc
 from planner.models.topologies.naming import Naming, unknown_node
 
-MOST_ROUTES = 16_384
+MOST_ROUTES = 65_536
 """Limit on the paths between two hosts of a fat-tree or of planes."""
 
 
@@ -34,23 +35,29 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
         yield from _check_core(fabric)
         yield from _check_switch_names(fabric)
 
-    routes = _route_count(fabric)
+    factors = _route_factors(fabric)
+    routes = math.prod(factors.values())
     if routes > MOST_ROUTES and (planes or isinstance(fabric, FatTree)):
         message = f"two hosts have {routes:,} paths, and the limit is {MOST_ROUTES:,}"
-        yield _issue("out-of-range", (), message, "Count the spines of one pod and plane only.")
+        product = " x ".join(f"{value:,} ({name})" for name, value in factors.items() if value > 1)
+        yield _issue("out-of-range", (), message, f"Lower a factor of their number: {product}.")
 
 
-def _route_count(fabric: LeafSpine) -> int:
-    """Return the number of paths between two hosts."""
+def _route_factors(fabric: LeafSpine) -> dict[str, int]:
+    """Return the numbers of choices on a path between two hosts, by their fields."""
     # A path chooses a spine, one of the parallel links up to it, and one of those down from it.
-    routes = len(fabric.spine_names()) * fabric.parallel_links**2
-    if fabric.planes is not None:
-        routes *= fabric.planes.count
-        if fabric.planes.joined:  # A path may come down in another plane than it went up.
-            routes *= fabric.planes.count
+    factors = {
+        "`spines`": len(fabric.spine_names()),
+        "`parallel_links`, up and down": fabric.parallel_links**2,
+    }
+    if fabric.planes is not None and fabric.planes.joined:  # A path may change its plane.
+        factors["`planes`, up and down"] = fabric.planes.count**2
+    elif fabric.planes is not None:
+        factors["`planes`"] = fabric.planes.count
     if isinstance(fabric, FatTree):
-        routes *= fabric.cores_per_spine * fabric.core_parallel_links**2
-    return routes
+        factors["`cores_per_spine`"] = fabric.cores_per_spine
+        factors["`core_parallel_links`, up and down"] = fabric.core_parallel_links**2
+    return factors
 
 
 def _check_rails(fabric: LeafSpine) -> Iterator[Issue]:

@@ -8,7 +8,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.results.performance import headline_parts
 from planner.results.result import Result
 from planner.solvers.flow_splitting.baselines.queue_pairs import format_time
-from planner.solvers.flow_splitting.reporting.job_times import needs_replay
+from planner.solvers.flow_splitting.reporting.uneven_flows import has_uneven_flows
 
 
 def startup_of(result: Result, instance: FlowSplitting) -> float:
@@ -23,8 +23,8 @@ def makespan_lines(result: Result, instance: FlowSplitting, caveat: str = "") ->
     The caller puts them below its paced times, to which "Those" refers:
 
         Those are the busiest link's times. Simulated with start-up and fair sharing:
-        The plan's last job ends after 5 s, but stock NCCL cannot choose its paths.
-        Under tuned ECMP with 4 queue pairs, the last job ends after 6 s.
+        The plan's last flow ends after 5 s, but stock NCCL cannot choose its paths.
+        Under tuned ECMP with 4 queue pairs, the last flow ends after 6 s.
 
     In this example, `caveat` is ", but stock NCCL cannot choose its paths".
     """
@@ -35,17 +35,16 @@ def makespan_lines(result: Result, instance: FlowSplitting, caveat: str = "") ->
     plan_makespan = format_time(instance, comparison.planned)
     baseline_makespan = format_time(instance, comparison.value)
     baseline = f"{comparison.description} with {comparison.note}"
-    last = "last job" if instance.workload.jobs else "last flow"
     return [
         "Those are the busiest link's times. Simulated with start-up and fair sharing:",
-        f"The plan's {last} ends after {plan_makespan}{caveat}.",
-        f"Under {baseline}, the {last} ends after {baseline_makespan}.",
+        f"The plan's last flow ends after {plan_makespan}{caveat}.",
+        f"Under {baseline}, the last flow ends after {baseline_makespan}.",
     ]
 
 
 def _compares_makespans(result: Result, instance: FlowSplitting) -> bool:
     """Return whether the result's comparison with its baseline holds makespans."""
-    if not needs_replay(instance):
+    if not has_uneven_flows(instance):
         return False
 
     # A headline sets `compared` only if it uses the plan's makespan in place of the paced time.

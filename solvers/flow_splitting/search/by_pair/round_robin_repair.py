@@ -13,6 +13,7 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import Flows
@@ -26,7 +27,6 @@ from planner.solvers.flow_splitting.common.answer import (
     is_infeasible,
     simple_proofs,
 )
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.common.heuristics.repair import repair_overloads
 from planner.solvers.flow_splitting.search.by_pair import splittable_lp

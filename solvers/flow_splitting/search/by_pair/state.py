@@ -12,12 +12,12 @@ from typing import Self
 import numpy as np
 
 from planner.models.base.artefacts import Plan
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.network.traffic import Flows, Step, leaf_demand
 from planner.models.flow_splitting.plan import AggregatedPlan
 from planner.models.flow_splitting.proofs.certificate import StepProof
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.fabric_state import FabricState
 from planner.solvers.flow_splitting.search.by_pair.flow_lp import FlowLP, FractionalSolution
 from planner.solvers.flow_splitting.search.by_pair.rounding import FlowRounder

@@ -46,13 +46,12 @@ def solve(
     """
     view = instance.view
 
-    # A gap up to `CONTINUOUS`, the numerical tolerance of LP objectives, counts as no gap.
-    allowed_slowdown = 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
+    slowdown = allowed_slowdown(run)
 
     # A run keeps the fastest plan that is reported to it. If the repaired plan may be slower, the
     # plan from scratch must not be reported, or it would win. `relay` passes reports on to `run`.
     scratch_run = run.part(SCRATCH_TIME_SHARE)
-    scratch_run.listener = run.relay if allowed_slowdown == 1 else None
+    scratch_run.listener = run.relay if slowdown == 1 else None
     fresh = solve_from_scratch(instance, scratch_run)
 
     # Repairs need a plan for a fabric, and a bound for each step.
@@ -63,7 +62,7 @@ def solve(
     assert view.fabric is not None
     scratch_run.report("new plan", answer=fresh)
     if view.per_target:
-        return repair_routes(instance, fresh, allowed_slowdown, run)
+        return repair_routes(instance, fresh, slowdown, run)
 
     try:
         if not isinstance(run.previous, FabricPlan):
@@ -82,7 +81,7 @@ def solve(
         # has fixed. `routed` expresses subflows in these numbers.
         routes = Routes(view.fabric, new.flows, keeps_pins=True)
         new_subflows = new.routed(routes)
-        target_time = max(routes.time(new_subflows), proof.value * allowed_slowdown)
+        target_time = max(routes.time(new_subflows), proof.value * slowdown)
         repairs.append(StepRepair(view, routes, old.routed(routes), new_subflows, target_time))
 
     _run_stages(repairs, run)
@@ -103,6 +102,12 @@ def solve(
         notes=(_note_on_bound(repairs),),
         deterministic=bool(fresh.deterministic and is_minimal),
     )
+
+
+def allowed_slowdown(run: Run) -> float:
+    """Return the factor by which the run's gap lets a plan exceed its bound."""
+    # A gap up to `CONTINUOUS`, the numerical tolerance of LP objectives, counts as no gap.
+    return 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
 
 
 def _run_stages(repairs: list[StepRepair], run: Run) -> None:

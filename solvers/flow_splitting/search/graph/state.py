@@ -18,6 +18,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import COMBINATORIAL, CONTINUOUS
 from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, GraphPlan
@@ -28,7 +29,6 @@ from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import simple_proofs
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.search_state import (
     StagedSearch,
     StepState,

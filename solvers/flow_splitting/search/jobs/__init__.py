@@ -1,5 +1,6 @@
-"""Concurrent jobs: among the plans that are no worse in the objective, the fastest in a replay.
+"""Concurrent jobs: the plan whose last job ends soonest in a replay.
 
-`review.py` is the search. `candidates.py` makes its starting plans, `movable.py` lets their
-subflows change paths, and `replays.py` simulates and ranks them.
+`method.py` searches each group of jobs with `group_search.py`, and joins their plans.
+`candidates.py` makes the starting plans, `movable.py` lets their subflows change paths, and
+`replays.py` simulates and ranks them.
 """

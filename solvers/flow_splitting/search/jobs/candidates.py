@@ -1,22 +1,20 @@
 """Starting plans for concurrent jobs: the routes of each job alone, and generic constructions."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
-from planner.models.flow_splitting.costs.cuts import cut_times
-from planner.models.flow_splitting.costs.nic_time import host_time, job_floors
+from planner.models.flow_splitting.evaluation.job_groups import JobGroup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
-from planner.models.flow_splitting.plan import ExplicitPathsPlan, ExplicitPlan
+from planner.models.flow_splitting.plan import ExplicitPathsPlan, ExplicitPlan, uses_ecmp
 from planner.models.flow_splitting.plans.graph_plans import step_column
+from planner.models.flow_splitting.plans.hashing import sample_count
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.even_subflows import with_even_subflows
-from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.common.heuristics.proportional import divide_by_weight
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.common.trees import Paths, concatenate_paths
@@ -45,60 +43,67 @@ def listed(view: View, plan: object) -> ListedPlan | None:
     return explicit_plan(view.fabric, [step.routed(routes) for step in list_subflows(view, plan)])
 
 
-def _solved(instance: FlowSplitting, solve: Solver, run: Run) -> ListedPlan | None:
-    answer = with_even_subflows(instance, solve(instance, run), run)
-    return listed(instance.view, answer.plan)
-
-
-def routes_without_floors(instance: FlowSplitting, solve: Solver, run: Run) -> ListedPlan | None:
-    """Return the plan of a search that goes on below the jobs' floors, if these stop it."""
-    (step,) = instance.view.steps
-    cut_time = max(cut.time for cut in cut_times(instance.view, step))
-    bound = max(cut_time, host_time(instance.view, step) or 0.0)
-    if max(job_floors(instance.view, step).values(), default=0.0) <= bound * TIME_SLACK:
-        return None
-
+def as_one_phase(instance: FlowSplitting, view: View) -> FlowSplitting:
+    """Return the instance in which the flows of a view's jobs all start together."""
+    (step,) = view.steps
     flows = replace(step.flows, job=None, phase=None)
-    view = replace(instance.view, steps=(replace(step, traffic=flows, phases=()),))
-    return _solved(without_jobs(instance, view), solve, run)
+    return without_jobs(instance, replace(view, steps=(replace(step, traffic=flows, phases=()),)))
 
 
-def own_routes(instance: FlowSplitting, job: int, solve: Solver, run: Run) -> ListedPlan | None:
-    """Return the rows of one job's flows, as they are routed if it has the network to itself."""
+def own_routes(instance: FlowSplitting, solve: Solver, run: Run) -> ListedPlan | None:
+    """Return the union of the routes that each job gets if it has the network to itself."""
     (step,) = instance.view.steps
-    phases = step.phases_by_job[job]
-    steps = tuple(step.phase_steps[phase] for phase in phases)
-    view = replace(instance.view, steps=steps, plan_form="paths")
-    plan = _solved(without_jobs(instance, view), solve, run)
-    if plan is None:
-        return None
+    parts = []
+    for phases in step.phases_by_job.values():
+        steps = tuple(step.phase_steps[phase] for phase in phases)
+        alone = without_jobs(instance, replace(instance.view, steps=steps))
+        plan = listed(alone.view, with_even_subflows(alone, solve(alone, run), run).plan)
+        if plan is None:
+            return None
 
-    # Number the flows as in the joint step.
-    flows = [step.flows_by_phase[phase] for phase in phases]
-    first_flow = np.cumsum([0, *map(len, flows)])
-    phase_of_row = plan.step if isinstance(plan, ExplicitPlan) else step_column(plan)
-    flow = np.concatenate(flows)[first_flow[phase_of_row] + plan.flow]
-    return plan.model_copy(update={"flow": flow, "step": np.zeros_like(flow)})
+        # Number the flows as in the joint step.
+        flows = [step.flows_by_phase[phase] for phase in phases]
+        first_flow = np.cumsum([0, *map(len, flows)])
+        phase_of_row = plan.step if isinstance(plan, ExplicitPlan) else step_column(plan)
+        flow = np.concatenate(flows)[first_flow[phase_of_row] + plan.flow]
+        parts.append(plan.model_copy(update={"flow": flow}))
+    return _union(parts)
 
 
-def with_rows(plan: ListedPlan, other: ListedPlan) -> ListedPlan:
-    """Return a plan in which the flows of the `other` plan take their paths from that."""
-    kept = np.flatnonzero(~np.isin(plan.flow, other.flow))
-    flow = np.append(plan.flow[kept], other.flow)
-    if isinstance(plan, ExplicitPathsPlan):
-        assert isinstance(other, ExplicitPathsPlan)
-        paths = concatenate_paths([paths_of(plan).take(kept), paths_of(other)])
-        return paths.plan(flow, np.append(plan.size[kept], other.size))
+def joined_plan(parts: Sequence[tuple[JobGroup, ListedPlan]]) -> ListedPlan:
+    """Return the union of the plans of groups, with the most queue pairs that any of them has."""
+    return _union(
+        [plan.model_copy(update={"flow": group.flows[plan.flow]}) for group, plan in parts]
+    )
 
-    assert isinstance(other, ExplicitPlan)
+
+def can_be_joined(view: View, parts: Sequence[tuple[JobGroup, ListedPlan]]) -> bool:
+    """Return whether the union of the plans of groups hashes few enough flows to be sampled."""
+    if not any(uses_ecmp(plan) for _, plan in parts):
+        return True
+    plan = joined_plan(parts)
+    assert isinstance(plan, ExplicitPlan)
+    return sample_count(view, plan) > 0
+
+
+def _union(plans: Sequence[ListedPlan]) -> ListedPlan:
+    """Return one step with the rows of plans for different flows, in the order of the flows."""
+    flow = np.concatenate([plan.flow for plan in plans])
+    graph_plans = [plan for plan in plans if isinstance(plan, ExplicitPathsPlan)]
+    if graph_plans:
+        size = np.concatenate([plan.size for plan in plans])
+        return concatenate_paths(list(map(paths_of, graph_plans))).plan(flow, size)
+
     by_flow = np.argsort(flow, kind="stable")
-    columns: dict[str, IntArray | int] = {}
-    for name, column in plan:
-        # The columns of lanes are empty on a fabric without parallel links.
-        if isinstance(column, np.ndarray) and len(column):
-            columns[name] = np.append(column[kept], getattr(other, name))[by_flow]
-    columns["queue_pairs"] = max(plan.queue_pairs, other.queue_pairs)
-    return plan.model_copy(update=columns)
+    columns: dict[str, object] = {}
+    for name, column in plans[0]:
+        if isinstance(column, np.ndarray):
+            values = np.concatenate([getattr(plan, name) for plan in plans])
+            # The columns of lanes are empty on a fabric without parallel links.
+            columns[name] = values[by_flow] if len(values) else values
+    columns["step"] = np.zeros_like(flow)
+    columns["queue_pairs"] = max(plan.queue_pairs if uses_ecmp(plan) else 0 for plan in plans)
+    return plans[0].model_copy(update=columns)
 
 
 def paths_of(plan: ExplicitPathsPlan) -> Paths:

@@ -1,4 +1,4 @@
-"""The replayed plans of a search, and the choice among them.
+"""The replayed plans of one group of jobs, and the choice among them.
 
 The sooner end of the last job wins, and then the lower geometric mean of the jobs' times.
 """
@@ -8,37 +8,28 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.flow_splitting.evaluate import evaluate
-from planner.models.flow_splitting.evaluation.fluid import simulated_samples, step_simulations
-from planner.models.flow_splitting.evaluation.simulation.event_loop import COARSE
+from planner.models.flow_splitting.evaluation.job_replay import replay_group
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
-from planner.solvers.flow_splitting.common.queue_pairs import job_startups
-from planner.solvers.flow_splitting.search.jobs.candidates import ListedPlan, without_jobs
+from planner.solvers.flow_splitting.search.jobs.candidates import ListedPlan
 
 TIE = 1.005
 """Factor within which the ends of two plans' last jobs count as equal."""
-NEGLIGIBLE_DELAY, COARSE_DELAY = 1.02, 1.05
-"""Factor by which a job may be slower without a noticeable loss, in precise and coarse replays."""
-MAX_PRECISE_FLOWS = 5_000
-"""Flows above which a replay is coarser than the simulation that the answer reports."""
-EVALUATION_WORK = 100_000
-"""The fixed work of evaluating a plan, in the unit of `PhaseBalance.work`."""
-SIMULATION_WORK = 60
-"""The work of simulating one subflow from one event to the next, in the same unit."""
+NEGLIGIBLE_DELAY = 1.02
+"""Factor by which an earlier job may be slower without a noticeable loss."""
+MAX_SAMPLES = 8
+"""Most samples of the hash by which a plan is ranked."""
 
 
 class Replay(NamedTuple):
     """A valid plan with its simulated times."""
 
     plan: ListedPlan
-    objective: float
     phase_ends: FloatArray
     job_times: FloatArray
-    """With the start-up times."""
 
     @property
-    def makespan(self) -> float:
+    def last_end(self) -> float:
         """The end of the last job."""
         return float(self.job_times.max())
 
@@ -49,63 +40,38 @@ class Replay(NamedTuple):
 
 
 class Replays:
-    """The replays of the plans that are valid, and whose objective is no worse than the first's."""
+    """The replays of valid plans for a group; `bound` is that on the last job of all groups."""
 
-    def __init__(self, instance: FlowSplitting, plan: ListedPlan, objective: float) -> None:
+    def __init__(self, instance: FlowSplitting, bound: float) -> None:
+        self.all: list[Replay] = []
         self._instance = instance
-        self._unsimulated = without_jobs(instance, instance.view)
-        self._is_coarse = len(instance.view.steps[0].traffic) > MAX_PRECISE_FLOWS
-        self.work = 0.0
-        self.first = self._replay(plan, objective)
-        self.work_per_replay = self.work
-        self._replays = [self.first]
+        self._bound = bound
 
     @property
     def best(self) -> Replay:
         """The fastest replay; the earliest of equal ones."""
-        soonest = min(replay.makespan for replay in self._replays)
-        tied = [replay for replay in self._replays if replay.makespan <= TIE * soonest]
-        return min(tied, key=lambda replay: round(replay.log_product, 6))
+        return min(self._tied(), key=lambda replay: round(replay.log_product, 6))
 
     @property
     def chosen(self) -> Replay:
         """Of the replays that are about as fast as the best for every job, the simplest.
 
-        That is the one with the fewest subflows, and then the first or else the best.
+        That is the one with the fewest subflows, and then the best.
         """
         best = self.best
-        max_times = best.job_times * (COARSE_DELAY if self._is_coarse else NEGLIGIBLE_DELAY)
-        ranked = [self.first, best, *self._replays]
-        close = [replay for replay in ranked if (replay.job_times <= max_times).all()]
-        return min(close, key=lambda replay: len(replay.plan.flow))
+        max_times = best.job_times * NEGLIGIBLE_DELAY
+        close = [replay for replay in self._tied() if (replay.job_times <= max_times).all()]
+        return min([best, *close], key=lambda replay: len(replay.plan.flow))
+
+    def _tied(self) -> list[Replay]:
+        """Return the replays whose last jobs end soonest, or within the bound if any does."""
+        soonest = min(replay.last_end for replay in self.all)
+        latest = self._bound * TIME_SLACK
+        if soonest > latest:
+            latest = TIE * soonest
+        return [replay for replay in self.all if replay.last_end <= latest]
 
     def submit(self, plan: ListedPlan) -> None:
-        """Replay a plan, unless it is invalid or has a worse objective."""
-        self.work += EVALUATION_WORK + len(plan.flow)
-        evaluation = evaluate(self._unsimulated, plan)
-        objective = evaluation.objective.value
-        if evaluation.violations or objective is None:
-            return
-        if objective <= self.first.objective * TIME_SLACK:
-            self._replays.append(self._replay(plan, objective))
-
-    def _replay(self, plan: ListedPlan, objective: float) -> Replay:
-        instance = self._instance
-        (step,) = instance.view.steps
-        samples = simulated_samples(instance, plan)
-
-        phase_ends = np.zeros(len(step.phases))
-        for sample in samples:
-            (simulation,) = step_simulations(instance, plan, sample)
-            if self._is_coarse:
-                simulation.precision = COARSE
-            ends = simulation.ends(np.arange(len(simulation.flow)))
-            phase_ends += [ends[flows].max(initial=0.0) for flows in step.flows_by_phase]
-            self.work += SIMULATION_WORK * simulation.work
-        phase_ends /= len(samples)
-
-        # A phase that uses no link ends with its predecessor.
-        for phases in step.phases_by_job.values():
-            phase_ends[phases] = np.maximum.accumulate(phase_ends[phases])
-        last_phases = [phases[-1] for phases in step.phases_by_job.values()]
-        return Replay(plan, objective, phase_ends, phase_ends[last_phases] + job_startups(instance))
+        """Replay a valid plan."""
+        replay = replay_group(self._instance, plan, max_samples=MAX_SAMPLES)
+        self.all.append(Replay(plan, replay.phase_ends, replay.job_times))

@@ -1,6 +1,6 @@
 """Tie-break among equally fast routes per target, by the slowdowns of the jobs' phases.
 
-With concurrent jobs, the objective is the time of the busiest link, which ignores collisions on the
+With concurrent jobs, the paced time is that of the busiest link, which ignores collisions on the
 others. `PhaseBalance` reduces them, but lets no link take longer than the busiest one did. Only the
 groups that the plan pins to a route take part.
 """

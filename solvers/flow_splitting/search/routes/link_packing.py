@@ -128,7 +128,11 @@ class LinkPacking:
         size = search.size  # By [group, step].
         links = self._links_of_all_routes(group)  # By [tier, route].
         # A link fits if it has enough free capacity in every step, which is the last axis.
-        fits = (self._free_capacity[links] >= size[group]).all(axis=2)  # By [tier, route].
+        # The result is by [tier, route]. With very many routes, each link is tested only once.
+        if links.size > len(self._free_capacity):
+            fits = (self._free_capacity >= size[group]).all(axis=1)[links]
+        else:
+            fits = (self._free_capacity[links] >= size[group]).all(axis=2)
         fits_one_way = fits[free_tiers].all(axis=0)
 
         # All groups with one target must leave a spine or a core switch on the same link.

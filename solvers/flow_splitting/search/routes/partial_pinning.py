@@ -16,17 +16,14 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import BoolArray
-from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation.job_replay import replay_jobs
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPlan, uses_ecmp
-from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import completion_time
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
 from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
-from planner.solvers.flow_splitting.common.queue_pairs import job_startups, usable_counts
 from planner.solvers.flow_splitting.search.routes.hashed_remainder import (
     NOISE_FACTOR,
     hash_remainder,
@@ -38,10 +35,6 @@ from planner.solvers.flow_splitting.search.routes.state import DestinationRoutin
 
 PINNING_SHARE = 0.5
 """Share of a time limit for the local search of a fully pinned plan."""
-MAX_DELAY = 1.03
-"""Factor by which balancing may delay the last job, in return for `LARGE_GAIN`."""
-LARGE_GAIN = 0.1
-"""The share by which the geometric mean of the job times must then fall."""
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
@@ -89,7 +82,7 @@ def with_balanced_jobs(
 ) -> Answer:
     """Return the answer with routes that are fairer to concurrent jobs, if the jobs gain.
 
-    The objective depends only on the busiest link, so other routes may speed up the shorter jobs.
+    The paced time depends only on the busiest link, so other routes may speed up the jobs.
     Only the groups with may_move[group] are rerouted; by default, any may be.
     """
     assert isinstance(best.plan, ExplicitPlan)
@@ -114,48 +107,21 @@ def with_balanced_jobs(
 
 
 def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, run: Run) -> bool:
-    """Return whether `new` lowers the geometric mean of the job times.
+    """Return whether `new` ends the last job sooner, or else lowers the jobs' geometric mean.
 
-    The last job may end later only for a `LARGE_GAIN`, and must then still end before ECMP's.
-    Balancing judges each link by itself, so its result is checked by the simulation whose job times
-    the answer reports. Returns `False` if the flows are too many to simulate, or the time runs out.
+    Balancing judges each link by itself, so its result is checked by a replay. Returns `False` if
+    the time runs out.
     """
     clock = run.part()
-    if len(instance.view.steps[0].traffic) > fluid.MAX_SIMULATED_FLOWS or clock.is_late():
+    if clock.is_late():
         return False
-
-    startups = job_startups(instance)  # NCCL's start-up time of each job.
-    old_times = fluid.job_times(instance, old) + startups
+    before = replay_jobs(instance, old)
     if clock.is_late():  # A second simulation, as long as the first, would not finish in time.
         return False
-    new_times = fluid.job_times(instance, new) + startups
+    after = replay_jobs(instance, new)
 
-    takes_time = old_times > 0
-    log_ratio = np.log(new_times[takes_time] / old_times[takes_time]).mean()
-    last_end = new_times.max()
-    if last_end <= NOISE_FACTOR * old_times.max():
-        return bool(log_ratio < 0)
-
-    if np.exp(log_ratio) > 1 - LARGE_GAIN or last_end > MAX_DELAY * old_times.max():
-        return False
-    return not clock.is_late() and _beats_ecmp(instance, last_end)
-
-
-def _beats_ecmp(instance: FlowSplitting, last_end: float) -> bool:
-    """Return whether the last job ends later under ECMP with the most queue pairs."""
-    workload = instance.workload.model_copy(update={"routes": "per_target_or_ecmp"})
-    instance = instance.model_copy(update={"workload": workload})
-    view = instance.view
-    assert view.fabric is not None
-
-    # The other baselines, forwarding tables and ECMP weighted for unequal links, are not simulated.
-    rates = np.append(view.fabric.up_bundle_rate, view.fabric.down_bundle_rate)
-    if not view.may_hash or instance.topology.forwarding or np.ptp(rates[rates > 0]) > 0:
-        return False
-
-    queue_pair_counts, _ = usable_counts(instance)
-    try:
-        transfer_times = fluid.job_times(instance, all_hashed(view, max(queue_pair_counts)))
-    except CapabilityError:  # There are too many queue pairs to simulate.
-        return False
-    return bool(NOISE_FACTOR * last_end < (transfer_times + job_startups(instance)).max())
+    if NOISE_FACTOR * after.last_end < before.last_end:
+        return True
+    takes_time = before.times > 0
+    log_ratio = np.log(after.times[takes_time] / before.times[takes_time]).mean()
+    return bool(after.last_end <= NOISE_FACTOR * before.last_end and log_ratio < 0)

@@ -14,6 +14,7 @@ Each step is planned on its own.
 import numpy as np
 
 from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed
 from planner.models.flow_splitting.network.traffic import Step, crosses_fabric
@@ -21,7 +22,6 @@ from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import cannot_list, is_infeasible, plan_by_step
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.heuristics.mcnaughton import split_unit_flows
 from planner.solvers.flow_splitting.common.subflows import (
     concatenate_by_flow,

@@ -19,6 +19,7 @@ import numpy as np
 from planner.models.base.rounding import agrees
 from planner.models.flow_splitting.costs.cuts import load_over_rate
 from planner.models.flow_splitting.costs.nic_time import nic_time
+from planner.models.flow_splitting.evaluation.caching import cached_per_view
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Step
 from planner.models.flow_splitting.plan import Rule, RulePlan
@@ -34,7 +35,6 @@ from planner.solvers.flow_splitting.common.answer import (
     precheck,
     simple_proofs,
 )
-from planner.solvers.flow_splitting.common.caching import cached_per_view
 
 
 class _OptimalRule(NamedTuple):

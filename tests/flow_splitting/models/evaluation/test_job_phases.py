@@ -28,7 +28,7 @@ def test_a_job_takes_the_sum_of_its_phases():
     assert result.metrics["job_times"] == pytest.approx([2 + 1 + 1, 2e-5])
     assert (result.status, result.value, result.bound) == ("optimal", 4, pytest.approx(4))
     assert result.metrics["nic_time"] == 2.5
-    assert "for one job's phases" in str(result)
+    assert "the phases of the job `big`" in str(result)
 
     (reason,) = pl.explain(result).reasons
     assert (reason.constraint, reason.where) == ("workload.jobs", "big")

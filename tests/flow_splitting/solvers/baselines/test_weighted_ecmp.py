@@ -170,6 +170,7 @@ def test_the_export_quotes_the_simulated_ends_of_several_jobs(tmp_path):
     pl.export(result, "nccl-env", tmp_path / "nccl.sh")
     text = (tmp_path / "nccl.sh").read_text()
 
-    planned, hashed = map(float, re.findall(r"last job ends after ([\d.]+) s", text))
-    assert planned == pytest.approx(result.performance.baseline.planned, rel=0.01)
+    planned = float(re.search(r"The plan takes ([\d.]+) s", text)[1])
+    hashed = float(re.search(r": ([\d.]+) s .*, set below", text)[1])
+    assert planned == pytest.approx(max(result.metrics["job_times"]), rel=0.01)
     assert hashed / planned == pytest.approx(result.performance.baseline.gain, rel=0.01)

@@ -105,4 +105,4 @@ def test_jobs_that_cannot_collide_need_no_plan(protocol, advice):
 def test_the_advice_against_a_replayed_plan_does_not_reject_all_pinning():
     result = solved([[(0, 6, 4)], [(1, 7, 2)]], "roce", "per_target")
     assert "instead of pinning" not in result.headline
-    assert "not the replayed end" in dict(pl.explain(result).details)["objective"]
+    assert "instead of deploying this plan" in result.headline

@@ -52,7 +52,8 @@ def test_a_short_job_decides_the_routes_the_queue_pairs_and_the_advice(routes):
     fullest_bin = np.random.default_rng(0).multinomial(64, [0.25] * 4, 10_000).max(axis=1).mean()
     assert tuning.job_times == pytest.approx([100, fullest_bin / 16], rel=0.06)
     assert not result.performance.baseline.is_advised
-    assert re.search(r"the job `short` is (28|30) % faster than with tuned ECMP", result.headline)
+    gain = re.search(r"the job `short` is (\d+) % faster than with tuned ECMP", result.headline)
+    assert int(gain[1]) == pytest.approx(100 * (fullest_bin / 16 - 1), abs=4)
     assert f"{tuning.job_times[1]:.2f} s with" in dict(answer_of(result).metrics)["job short"]
 
 
@@ -67,7 +68,9 @@ def test_ecmp_with_one_queue_pair_is_advised_for_a_latency_bound_job():
     result = pl.solve(instance)
     assert tune_queue_pairs(instance).count == 1
     assert result.performance.baseline.is_advised
-    assert dict(answer_of(result).metrics)["job tiny"].startswith("23.9 us")  # 7 x 3.4 us + 70 ns
+    row = dict(answer_of(result).metrics)["job tiny"]
+    assert row.startswith("70 ns")
+    assert row.endswith("start-up adds 23.8 us")  # 7 x 3.4 us
 
 
 def test_the_answer_names_a_job_that_is_slower_than_with_ecmp():
@@ -140,44 +143,8 @@ def test_the_tie_break_is_kept_only_if_the_simulated_jobs_gain(seed, monkeypatch
     kept = partial_pinning.with_balanced_jobs(instance, search, before).plan
 
     old, new = (evaluate(instance, x).metrics["job_times"] for x in (before.plan, proposed))
-    if max(new) <= 1.005 * max(old):
-        assert kept is (proposed if np.prod(new) < np.prod(old) else before.plan)
-    elif kept is proposed:
-        assert max(new) <= 1.03 * max(old)
-        assert np.prod(new) <= 0.9**4 * np.prod(old)
-        assert max(new) < max(pl.solve(instance, "ecmp_tuned").metrics["job_times"])
-
-
-@pytest.mark.parametrize(
-    ("balanced", "ecmp_end", "is_kept"),
-    [
-        ([3.9, 4, 5, 10], 9, True),
-        ([1, 2, 5, 10.25], 12, True),
-        ([1, 2, 5, 10.35], 12, False),
-        ([3, 4, 5, 10.25], 12, False),
-        ([1, 2, 5, 10.25], 10.2, False),
-    ],
-)
-def test_a_later_makespan_needs_a_large_gain_for_the_jobs(balanced, ecmp_end, is_kept, monkeypatch):
-    instance, search, before = crowded(0)
-    times = iter(np.array([[4.0, 4, 5, 10], balanced, [1, 1, 1, ecmp_end]]))
-    monkeypatch.setattr(fluid, "job_times", lambda *_: next(times))
-    after = partial_pinning.with_balanced_jobs(instance, search, before)
-    assert (after is not before) == is_kept
-
-
-@pytest.mark.exhaustive
-def test_a_makespan_beats_ecmp_only_if_it_is_below_that_of_tuned_ecmp():
-    instance, _, _ = crowded(0)
-    baseline = max(tune_queue_pairs(instance).job_times)
-    assert partial_pinning._beats_ecmp(instance, 0.9 * baseline)
-    assert not partial_pinning._beats_ecmp(instance, baseline)
-
-
-def test_a_tie_break_that_cannot_be_simulated_is_dropped(monkeypatch):
-    instance, search, before = crowded(0)
-    monkeypatch.setattr(fluid, "MAX_SIMULATED_FLOWS", 10)
-    assert partial_pinning.with_balanced_jobs(instance, search, before) is before
+    is_fairer = max(new) <= 1.005 * max(old) and np.prod(new) < np.prod(old)
+    assert kept is (proposed if is_fairer or 1.005 * max(new) < max(old) else before.plan)
 
 
 @repeated("seed", range(60), quick=2, in_ci=10)
@@ -193,7 +160,7 @@ def test_balanced_routes_are_valid_and_no_slower(seed):
     before = run_heuristics(search)
     after = evaluate(instance, balance_jobs(search, before.plan))
     assert not after.violations
-    assert after.objective.value <= before.objective * (1 + 1e-8)
+    assert after.metrics["paced_time"] <= before.objective * (1 + 1e-8)
 
 
 @repeated("seed", [3, 6, 7, 9, 10], quick=0, in_ci=1)
@@ -207,7 +174,7 @@ def test_the_error_of_batched_job_times_is_within_the_spread_of_ecmp_samples(see
         simulation.precision = FINE
         ends = simulation.ends(np.arange(len(simulation.flow)))
         fine.append([ends[owner == each].max() for each in np.unique(owner)])
-    error = abs(fluid.job_times(instance, plan) - np.mean(fine, axis=0))
+    error = abs(evaluate(instance, plan).metrics["job_times"] - np.mean(fine, axis=0))
     assert (error <= np.std(fine, axis=0) + 1e-9).all()
 
 

@@ -1,7 +1,6 @@
 """The replayed times of concurrent jobs, against their times alone and against simple routes."""
 
 from collections import Counter
-from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -12,8 +11,9 @@ from seeded_jobs import HOSTS_PER_LEAF, as_graph, concurrent_jobs, random_fabric
 import planner as pl
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.methods import METHODS, review, solve_from_scratch
+from planner.solvers.flow_splitting.methods import METHODS, solve_jobs, solve_with_fewest_changes
 from planner.solvers.flow_splitting.search.jobs.candidates import spread_phases
+from planner.solvers.flow_splitting.search.jobs.method import report_initial_plan
 from planner.solvers.flow_splitting.search.jobs.replays import Replays
 
 FABRIC = {"kind": "leaf_spine", "leaves": 4, "spines": 4, "hosts_per_leaf": 4}
@@ -79,11 +79,10 @@ def greedy_plan(instance):
     return ExplicitPlan(step=[0] * len(routed), size=flows.size[routed], **columns)
 
 
-def assert_not_beaten(times, rival, *, only_in_ties=False):
+def assert_not_beaten(times, rival):
     end, mean = max(rival) / max(times), gmean(rival) / gmean(times)
     assert not (end < 1.01 and mean < 0.95)
-    if not only_in_ties:
-        assert not (end < 0.95 and mean < 1)
+    assert not (end < 0.95 and mean < 1)
 
 
 @repeated("seed", range(40), quick=0, in_ci=ALL)
@@ -98,10 +97,9 @@ def test_neither_greedy_routes_nor_a_named_method_beat_the_default(seed):
             continue
         rival = pl.solve(instance, method.name)
         if not rival.violations:  # Some baselines split flows that must stay whole.
-            # By splitting more, `ethereal` can win the last job more shares at a worse objective.
-            only_in_ties = method.name == "ethereal" and rival.value > result.value * (1 + 1e-4)
-            assert_not_beaten(times, rival.metrics["job_times"], only_in_ties=only_in_ties)
-            assert result.value <= rival.value * (1 + 1e-4)
+            assert_not_beaten(times, rival.metrics["job_times"])
+            # No method optimises the replay exactly, and a lucky sample may end a little sooner.
+            assert result.value <= rival.value * 1.01
 
 
 @repeated("seed", range(40), quick=0, in_ci=6)
@@ -134,7 +132,8 @@ def test_a_flow_is_split_only_if_its_job_then_ends_noticeably_sooner(link_rate, 
         {"name": "early", "flows": [{"from": "host4", "to": "host8", "size": "1 GB"}]},
     ]
     instance = pl.load(question(FABRIC | {"link_rate": link_rate}, jobs=jobs))._completed()
-    replays = Replays(instance, spread_phases(instance.view, by_flow=True), objective=4.0)
+    replays = Replays(instance, bound=4.0)
+    replays.submit(spread_phases(instance.view, by_flow=True))
     replays.submit(ExplicitPlan(step=[0], flow=[1], spine=[0], size=[1e9]))
     assert len(replays.best.plan.flow) == 4
     assert len(replays.chosen.plan.flow) == subflows
@@ -184,11 +183,47 @@ def test_rings_are_not_held_back_by_an_all_to_all():
     assert max(result.metrics["job_times"]) <= 0.0289
 
 
-def test_a_search_that_ended_at_its_default_effort_is_still_reviewed():
-    instance = pl.load(question(FABRIC, jobs=EARLY))._completed()
-    stopped = replace(solve_from_scratch(instance, Run()), stopped_by="time")
-    plan = review(instance, stopped, Run()).plan
-    assert pl.evaluate(instance, plan).metrics["job_times"] == pytest.approx([4, 1 / 3, 1 / 3])
+def test_a_stopped_search_reports_the_replayed_time_of_the_plan_that_it_keeps():
+    instance = pl.load(concurrent_jobs(3))._completed()
+    run = Run()
+    run.stop()
+    answer = solve_jobs(instance, run)
+    assert answer.stopped_by == "interrupt"
+    assert run.trace[-1].objective == pytest.approx(pl.evaluate(instance, answer.plan).value)
+
+
+def test_the_first_plan_claims_no_time_that_would_beat_a_replayed_one():
+    run = Run()
+    report_initial_plan(pl.load(question(FABRIC, jobs=EARLY))._completed(), run)
+    assert run.has_plan
+    assert run.incumbent.objective is None
+
+
+@pytest.mark.parametrize("routes", ["per_flow", "per_target"])
+@repeated("seed", range(20), quick=0, in_ci=3)
+def test_a_repair_ends_as_soon_as_a_plan_from_scratch(seed, routes):
+    data = concurrent_jobs(seed)
+    data["workload"]["routes"] = routes
+    data["topology"] |= {"spines": 4, "failed_links": []}
+    previous = pl.solve(data)
+
+    data["topology"]["failed_links"] = [{"leaf": "leaf0", "spine": "spine1"}]
+    repaired = pl.solve(data, "fewest_changes", previous=previous)
+    assert repaired.value == max(repaired.metrics["job_times"])
+    assert repaired.value <= pl.solve(data).value * (1 + 1e-6)
+
+
+def test_a_group_that_no_failure_touches_keeps_its_routes():
+    def job(name, *pairs):
+        flows = [{"from": f"host{a}", "to": f"host{b}", "size": "50 GB"} for a, b in pairs]
+        return {"name": name, "flows": flows}
+
+    jobs = [job("a", (0, 4), (1, 5)), job("b", (8, 12), (9, 13))]
+    previous = ExplicitPlan(step=[0] * 4, flow=range(4), spine=[0, 1, 3, 2], size=[50e9] * 4)
+    failed = FABRIC | {"failed_links": [{"leaf": "leaf0", "spine": "spine0"}]}
+    instance = pl.load(question(failed, jobs=jobs, splitting="whole"))._completed()
+    answer = solve_with_fewest_changes(instance, Run(previous=previous))
+    assert answer.plan.spine[1:].tolist() == [1, 3, 2]
 
 
 @pytest.mark.exhaustive
@@ -205,14 +240,14 @@ def test_a_search_that_ended_at_its_default_effort_is_still_reviewed():
     ],
     ids=lambda changes: ",".join(changes),
 )
-def test_the_review_keeps_the_objective_and_the_restrictions(changes):
+def test_the_search_keeps_the_restrictions_and_beats_routes_for_the_paced_time(changes):
     training = {"hosts": hosts(1, 7, 11, 12, 13, 15), "pipeline": 2}
     training |= {"data_size": "8 GB", "pipeline_size": "4 GB"}
     jobs = [*EARLY[:2], {"name": "b", "training": training}]
     instance = pl.load(question(FABRIC, jobs=jobs), overrides=changes)
 
     result = pl.solve(instance)
-    unreviewed = pl.solve(instance, result.method)
+    unreviewed = pl.solve(instance, "routing")
     assert result.verified
     assert not result.violations
     assert result.value <= unreviewed.value * (1 + 1e-8)

@@ -1,0 +1,81 @@
+"""Aggregation of a large phase into one subflow per link, for the replay of concurrent jobs.
+
+A pooled subflow has the bytes and the fair shares of its members, the phase's subflows on that
+link. Each member is also held back by the busiest link on its path, so the pool's speed is capped
+at the sum of the members' sizes, each divided by the time of that link. By itself, a pooled phase
+thus lasts as long as its busiest link needs.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.flow_splitting.evaluation.simulation.event_loop import FluidSimulation
+from planner.models.flow_splitting.network.traffic import Step
+
+MAX_EQUAL_FLOWS = 20_000
+"""Flows above which a phase is pooled, if they have one size."""
+MAX_EQUAL_HASHED_FLOWS = 4_000
+"""The same in samples of ECMP, which differ from each other by more than the error of pooling."""
+MAX_UNEQUAL_FLOWS = 300_000
+"""The same for flows of several sizes, whose order of completion a pool ignores."""
+
+
+def pooled_phases(step: Step, *, is_random: bool) -> BoolArray:
+    """Return whether each phase of a step of jobs is pooled, in a random sample or otherwise."""
+    max_equal_flows = MAX_EQUAL_HASHED_FLOWS if is_random else MAX_EQUAL_FLOWS
+    is_pooled = []
+    for phase in step.phase_steps:
+        limit = MAX_UNEQUAL_FLOWS if phase.flows.equal_size is None else max_equal_flows
+        is_pooled.append(len(phase.traffic) > limit)
+    return np.array(is_pooled)
+
+
+def pooled(simulation: FluidSimulation, step: Step, is_pooled: BoolArray) -> FluidSimulation:
+    """Return the simulation with some phases pooled, in which each phase counts as a flow."""
+    kept = np.flatnonzero(~is_pooled[simulation.phase])
+    phase, size, weight = simulation.phase[kept], simulation.size[kept], simulation.weight[kept]
+    links, rate = simulation.links[:, kept], simulation.rate
+
+    for number in np.flatnonzero(is_pooled).tolist():
+        link, pool_size, pool_weight, max_speed = _pools(simulation, number)
+
+        # The first hop of a pool is its link, and the second a new link that caps its speed.
+        pool_links = np.zeros((max(len(links), 2), len(link)), dtype=np.int64)
+        pool_links[0] = link
+        pool_links[1] = len(rate) + np.arange(len(link))
+        padded_links = np.pad(links, ((0, len(pool_links) - len(links)), (0, 0)))
+
+        links, rate = np.hstack([padded_links, pool_links]), np.append(rate, max_speed)
+        phase = np.append(phase, np.full(len(link), number))
+        size, weight = np.append(size, pool_size), np.append(weight, pool_weight)
+
+    result = FluidSimulation(phase, size, links, rate, simulation.precision)
+    result.weight = weight
+    result.phase = phase
+    result.job = np.array([each.job for each in step.phases])[phase]
+    return result
+
+
+def _pools(
+    simulation: FluidSimulation, phase: int
+) -> tuple[IntArray, FloatArray, FloatArray, FloatArray]:
+    """Return the link, the bytes, the fair shares and the highest speed of a phase's pools."""
+    is_member = simulation.phase == phase
+    links, size = simulation.links.compress(is_member, axis=1), simulation.size[is_member]
+    link_count = len(simulation.rate)
+
+    def by_link(value: FloatArray) -> FloatArray:
+        return np.asarray(sum(np.bincount(hop, value, link_count) for hop in links))
+
+    load = by_link(size)
+    link_time = np.divide(load, simulation.rate, out=np.zeros(link_count), where=load > 0)
+    path_time = link_time[links].max(axis=0)
+    max_speed = by_link(np.divide(size, path_time, out=np.zeros_like(size), where=path_time > 0))
+    weight = by_link(simulation.weight[is_member])
+
+    # Of the links that no other job uses, only the busiest of the phase can decide its end.
+    is_needed = np.zeros(link_count, dtype=bool)
+    is_needed[simulation.links[:, simulation.job != simulation.job[is_member.argmax()]]] = True
+    is_needed[link_time.argmax()] = True
+    link = np.flatnonzero(is_needed & (link_time > 0))
+    return link, load[link], weight[link], max_speed[link]
