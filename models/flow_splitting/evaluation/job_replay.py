@@ -118,7 +118,7 @@ def replay_samples(
     last_phases = [phases[-1] for phases in step.phases_by_job.values()]
     is_pooled = pooled_phases(step, is_random=is_random)
     phase_ends = []
-    times_alone = []
+    times_alone: list[list[float]] = []
     work = 0
     is_exact = not is_pooled.any()
 

@@ -39,7 +39,7 @@ DEFAULT_ECMP_SAMPLES = 12
 class Hashing(NamedTuple):
     """A setting of ECMP."""
 
-    count: int
+    queue_pairs: int
     """Equal subflows, each hashed by itself, per connection."""
     is_weighted: bool = False
     has_nccl_connections: bool = True
@@ -80,13 +80,13 @@ def ecmp_replay(
 def _replay(instance: FlowSplitting, hashing: Hashing, *, also_alone: bool) -> GroupReplay:
     view = instance.view
     counts, _ = usable_counts(instance)
-    max_samples = DEFAULT_ECMP_SAMPLES if hashing.count == 1 < counts[-1] else MAX_SAMPLES
+    max_samples = DEFAULT_ECMP_SAMPLES if hashing.queue_pairs == 1 < counts[-1] else MAX_SAMPLES
     if view.fabric is not None and not len(Routes(view.fabric, view.steps[0].flows).flows_to_route):
         max_samples = 1  # No flow is hashed.
 
     # Where a plan can leave a group to ECMP, the baseline takes the samples of that plan.
     if view.may_hash and hashing.has_nccl_connections and not hashing.is_weighted:
-        plan = all_hashed(view, hashing.count)
+        plan = all_hashed(view, hashing.queue_pairs)
         if sample_count(view, plan):
             return replay_group(instance, plan, also_alone=also_alone, max_samples=max_samples)
 
@@ -105,10 +105,10 @@ def _samples(instance: FlowSplitting, hashing: Hashing) -> Iterator[FluidSimulat
     # On InfiniBand, all connections to one target take the same route.
     hashed_connections = np.ones_like(connections) if instance.is_infiniband else connections
     is_pooled = pooled_phases(step, is_random=True)[step.flows.phase]
-    pooled_count = hashing.count
+    pooled_count = hashing.queue_pairs
     while pooled_count > 1 and pooled_count * connections[is_pooled].sum() > MAX_POOLED_SUBFLOWS:
         pooled_count //= 2
-    subflows = hashed_connections * np.where(is_pooled, pooled_count, hashing.count)
+    subflows = hashed_connections * np.where(is_pooled, pooled_count, hashing.queue_pairs)
 
     sampler = Sampler(instance.view, step, is_weighted=hashing.is_weighted)
     rng = Run().rng("ecmp")
@@ -118,5 +118,7 @@ def _samples(instance: FlowSplitting, hashing: Hashing) -> Iterator[FluidSimulat
         simulation.precision = COARSE
 
         flow = simulation.flow
-        simulation.weight = np.ceil(hashing.count * connections[flow] / np.bincount(flow)[flow])
+        simulation.weight = np.ceil(
+            hashing.queue_pairs * connections[flow] / np.bincount(flow)[flow]
+        )
         yield simulation

@@ -269,7 +269,7 @@ def _tune_for_jobs(instance: FlowSplitting) -> Tuning:
 
 def _slows_no_job(instance: FlowSplitting, hashing: Hashing, largest_count: int) -> bool:
     """Return whether the last job and each other one are about as fast as with a larger count."""
-    largest = ecmp_job_times(instance, hashing._replace(count=largest_count))
+    largest = ecmp_job_times(instance, hashing._replace(queue_pairs=largest_count))
     startups = job_startups(instance)  # The replayed times omit them.
     tolerated = NEGLIGIBLE_RATIO * (largest.times + startups) - startups
     tolerated = tolerated.clip(max=(1 + MAX_ERROR) * largest.last_end)

@@ -31,7 +31,7 @@ def plan_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> 
     try:
         if outcome.method == "ecmp":
             hashing = hashing_of(outcome.options)
-            stretch = ecmp_stretch(instance, hashing.count, hashing.is_weighted)
+            stretch = ecmp_stretch(instance, hashing.queue_pairs, hashing.is_weighted)
         else:
             stretch = plan_stretch(instance, plan)
     except CapabilityError:

@@ -127,16 +127,16 @@ class GroupSearch:
     def improve(self, baselines: Sequence[Solver], report: Callable[[], object]) -> None:
         """Replay further plans for as long as one may gain, and `report` each better one."""
         self._run = self._run.part()
-        plans = self._further_plans(baselines)
-        while self._may_gain() and not self._run.is_late():
-            plan = next(plans, False)
-            if plan is False:
-                return
+        if not self._may_gain() or self._run.is_late():
+            return
 
+        for plan in self._further_plans(baselines):
             before = self.plan
             self._submit(plan)
             if self.plan is not before:
                 report()
+            if not self._may_gain() or self._run.is_late():
+                return
 
     def _may_gain(self) -> bool:
         """Return whether another plan may speed up a job, save subflows, or reach the bound."""
@@ -169,7 +169,8 @@ class GroupSearch:
         rounds = np.clip(BALANCED_FLOWS // len(self._step.traffic), 1, MAX_ROUNDS)
         for number in range(rounds):
             start = starts[number] if number < len(starts) else self._replays.best
-            yield self._balanced(start.plan, favours_last_job=number % 2 == 0)
+            favours_last_job = number < len(starts) or number % 2 == 0
+            yield self._balanced(start.plan, favours_last_job=favours_last_job)
 
     def _submit(self, plan: ListedPlan | None) -> None:
         """Replay a valid plan, unless it hashes too many flows or is known already."""
