@@ -20,6 +20,8 @@ TEMPLATES = sorted(HERE.glob("*.*.*/*/template.yaml"))
 INSTANCES = sorted({*HERE.glob("*/*/*.yaml")} - {*TEMPLATES})
 INFEASIBLE_TODAY = "0b6399a/entanglement_scheduling/template"
 """Published rates of a 10 km link took the place of scaled ones, which were too high."""
+CONCURRENT_JOBS = "4103c48/flow_splitting/two_jobs_on_rails"
+"""Its objective was the time of the busiest link. Flows without jobs must still verify."""
 CORRECTED = (
     "entanglement_scheduling",
     "heterogeneous_training",
@@ -48,7 +50,8 @@ def assert_holds(result: Path) -> None:
     """A result is verified, or outdated by a correction of its problem; it is never refuted."""
     verification = pl.verify(result)
     assert verification.status == json.loads(result.read_text("utf-8"))["status"]
-    assert verification.ok or (verification.outdated and verification.problem in CORRECTED)
+    is_corrected = verification.problem in CORRECTED or label(result) == CONCURRENT_JOBS
+    assert verification.ok or (verification.outdated and is_corrected)
     if verification.outdated and verification.plan_holds is not None:
         # The early template on Frontier filled more memory than Trainer's allocator leaves.
         is_too_full = re.fullmatch(r"0\.[1-5]\.\d/hierarchical_sharding/template", label(result))

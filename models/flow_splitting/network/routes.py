@@ -293,9 +293,13 @@ class Routes:
         # Only flows whose route 0 is down need a search over all routes.
         first_route = np.zeros(1, dtype=np.int64)
         suspects: IntArray = self.flows_to_route[self.width(self.flows_to_route, first_route) == 0]
+        if not len(suspects):
+            return suspects
+
         # With all lengths 0, a distance is 0 if there is a working path, and otherwise infinite.
-        distance = self.distances(suspects, np.zeros(len(self.rate)))
-        return np.asarray(suspects[np.isinf(distance)])
+        first_flow, commodity = self.commodities(among=suspects)
+        distance = self.distances(first_flow, np.zeros(len(self.rate)))
+        return np.asarray(suspects[np.isinf(distance)[commodity[suspects]]])
 
 
 def _last_digit(number: IntArray, base: int) -> tuple[IntArray, IntArray]:

@@ -40,6 +40,8 @@ from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan
 from planner.solvers.flow_splitting.reporting.replay_headline import with_pacing_remark, with_replay
 from planner.solvers.headline import Baseline, Headline, Outcome
 
+MIN_STATED_ERROR = 0.001
+"""Share of ECMP's replayed time from which its sampling error is stated."""
 ONE_PORT = "each flow has only one port, because `workload.chooses_ports` is true"
 
 
@@ -153,7 +155,8 @@ def _ecmp_baselines(
     if instance.pin:
         name += " without `pin`"
     note = f"{tuning.count} queue pairs" if tuning.count > 1 else "1 queue pair, NCCL's default"
-    if instance.workload.jobs and (error := tuning.times[tuning.count].stderr):
+    error = tuning.times[tuning.count].stderr or 0.0
+    if instance.workload.jobs and error > MIN_STATED_ERROR * tuning.time:
         note += f"; standard error {format_time(instance, error)}"
     tuned = Baseline(
         name=name,

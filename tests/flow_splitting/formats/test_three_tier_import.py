@@ -171,7 +171,7 @@ IRREGULAR = {
     "no spine and no core switch in common": cut(
         site(), ("tor-a0", "agg-a1"), ("tor-a0", "agg-a2"), ("tor-b0", "agg-b1")
     ),
-    "16,428 paths": site(pods="ab", cores=1, lanes=74),
+    "65,712 paths": site(pods="ab", cores=1, lanes=148),
     "super-0z and super-1z, both": [*site(), Cable("super-0z", "swp90", "super-1z", "swp90")],
 }
 

@@ -5,7 +5,7 @@ import pytest
 
 import planner as pl
 from planner.models.flow_splitting.evaluate import evaluate
-from planner.models.flow_splitting.evaluation import job_replay
+from planner.models.flow_splitting.evaluation import job_objective, job_replay
 from planner.models.flow_splitting.evaluation.job_groups import job_groups
 from planner.models.flow_splitting.evaluation.simulation import pooling
 from planner.models.flow_splitting.plan import ExplicitPlan
@@ -99,3 +99,26 @@ def test_jobs_on_a_graph_without_hosts_have_a_completion_time():
     assert result.objective.name == "completion_time"
     assert (result.value, result.metrics["paced_time"]) == pytest.approx((4.5, 4))
     assert "job a" in str(result)
+
+
+def test_a_pool_takes_no_more_of_a_nic_than_its_uplinks_let_through(monkeypatch):
+    """The all-to-all sends at the 0.1 GB/s of its one uplink, which leaves 0.9 GB/s of the NIC."""
+    ranks = [f"host{number}" for number in range(0, 16, 4)]
+    collective = {"operation": "all_to_all", "size": "4 GB", "ranks": ranks}
+    jobs = {"name": "all", "collective": collective}, job("local", 9, (0, 1))
+    instance = load(*jobs, topology=FABRIC | {"spines": 1, "link_rate": "0.1 GB/s"})
+    plan = all_hashed(instance.view, 0).model_copy(update={"spine": np.zeros(12, dtype=int)})
+
+    monkeypatch.setattr(pooling, "MAX_EQUAL_FLOWS", 5)
+    assert evaluate(instance, plan).metrics["job_times"] == pytest.approx([30, 10])
+
+
+def test_an_approximate_replay_never_ends_before_the_busiest_link(monkeypatch):
+    def optimistic(*arguments, **options):
+        replay = job_replay.replay_jobs(*arguments, **options)
+        return replay._replace(times=0.99 * replay.times)
+
+    monkeypatch.setattr(job_objective, "replay_jobs", optimistic)
+    instance = load(job("a", 1, (0, 1)), job("b", 7, (8, 9)))
+    evaluation = evaluate(instance, ExplicitPlan(step=[], flow=[], spine=[], size=[]))
+    assert evaluation.objective.value == 7

@@ -13,9 +13,11 @@ from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation.simulation import pooling
 from planner.models.flow_splitting.evaluation.simulation.event_loop import FINE
 from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.baselines import ecmp_jobs
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
 from planner.solvers.flow_splitting.search.routes import partial_pinning
 from planner.solvers.flow_splitting.search.routes.job_balance import balance_jobs
@@ -241,3 +243,13 @@ def test_an_answer_on_a_graph_gives_a_queue_pair_setting_as_the_fallback_to_pinn
     )
     assert result.headline.startswith("If you can choose paths, ")
     assert "cannot follow the plan, set `NCCL_IB_QPS_PER_CONNECTION=" in said(result)
+
+
+def test_a_pooled_phase_keeps_its_fair_shares_if_fewer_queue_pairs_are_drawn(monkeypatch):
+    """On the one spine, two flows leave a third of the link to the short job."""
+    monkeypatch.setattr(pooling, "MAX_EQUAL_HASHED_FLOWS", 1)
+    monkeypatch.setattr(ecmp_jobs, "MAX_POOLED_SUBFLOWS", 4)
+    jobs = job("long", 100, (1, 9), (2, 10)), job("short", 1, (0, 8))
+    instance = load(*jobs, topology={"spines": 1}, routes="per_flow")
+    times = ecmp_jobs.ecmp_job_times(instance, ecmp_jobs.Hashing(16)).times
+    assert times[1] == pytest.approx(3, rel=0.02)
