@@ -15,12 +15,14 @@ from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning
 from planner.solvers.flow_splitting.reporting.deployment import with_remark
 from planner.solvers.flow_splitting.reporting.fair_sharing import UNPACED
+from planner.solvers.flow_splitting.reporting.job_times import job_times
 from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan, plan_makespan
 from planner.solvers.flow_splitting.reporting.uneven_flows import has_uneven_flows
 from planner.solvers.headline import Headline, Outcome
 
 # Templates for the gain in the first sentence.
 LAST_JOB_GAIN = "the last job finishes {difference} than with {baseline}"
+TRANSFER_GAIN = "without start-up, the last job finishes {difference} than with {baseline}"
 LAST_FLOW_GAIN = "the plan is {difference} than {baseline} under fair sharing"
 
 # Remarks below the table.
@@ -43,7 +45,8 @@ def with_replay(
 ) -> tuple[Headline, float | None]:
     """Return the new headline, and tuned ECMP's makespan if that headline compares makespans."""
     if instance.workload.jobs:
-        return replace(headline, gain=LAST_JOB_GAIN), None
+        has_startup = any(job.startup for job in job_times(instance, outcome, tuning))
+        return replace(headline, gain=TRANSFER_GAIN if has_startup else LAST_JOB_GAIN), None
 
     makespans = _makespans(instance, plan, outcome, tuning)
     if makespans is None:

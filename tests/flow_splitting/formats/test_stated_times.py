@@ -25,13 +25,15 @@ def solved(spines, **workload):
 def test_every_view_has_the_times_of_the_table(workload, tmp_path):
     result = solved({"spines": 4, "link_rate": "100G"}, routes="per_target", **workload)
     times = {cells[0]: cells[-2] for cells in answer_of(result).comparison.rows}
-    row = "this plan"
-    assert compared_loads(result).totals == {"plan": times[row], "tuned ECMP": times["tuned ECMP"]}
+    assert compared_loads(result).totals == {
+        "plan": times["this plan"],
+        "tuned ECMP": times["tuned ECMP"],
+    }
 
     for name, options in (("nccl-env", {}), ("frr-policy", {"example": True})):
         files = pl.export(result, name, tmp_path / name, options=options)
         text = "".join(file.read_text() for file in files)
-        assert times[row] in text
+        assert times["this plan"] in text
         assert times["tuned ECMP"] in text
 
 
@@ -56,3 +58,11 @@ def test_variables_for_weighted_ecmp_state_the_time_without_weights(tmp_path):
     # Half of a leaf's four flows of 1.75 GB take the link of 50 Gbit/s.
     milliseconds = text.partition("alone, ECMP takes ")[2].partition(" ms")[0]
     assert float(milliseconds) == pytest.approx(560, rel=0.1)
+
+
+@pytest.mark.exhaustive
+def test_the_gain_of_jobs_says_that_it_omits_a_notable_start_up():
+    jobs = [job | {"collective": job["collective"] | {"size": "500 kB"}} for job in JOBS]
+    result = solved({"spines": 4, "link_rate": "100G"}, routes="per_target", jobs=jobs)
+    assert "without start-up, the last job finishes" in result.headline
+    assert dict(answer_of(result).metrics)["job job0"].endswith("start-up adds 20.4 us")

@@ -61,7 +61,8 @@ def _pools(
 ) -> tuple[IntArray, FloatArray, FloatArray, FloatArray]:
     """Return the link, the bytes, the fair shares and the highest speed of a phase's pools."""
     is_member = simulation.phase == phase
-    links, size = simulation.links.compress(is_member, axis=1), simulation.size[is_member]
+    links = simulation.links.compress(is_member, axis=1)
+    size = simulation.size[is_member]
     link_count = len(simulation.rate)
 
     def by_link(value: FloatArray) -> FloatArray:
