@@ -49,7 +49,7 @@ ROUND_WORK = 15_000_000
 """The work of the moves from one plan, in the unit of `PhaseBalance.work`."""
 MAX_ROUNDS, BALANCED_FLOWS = 12, 20_000
 """The most rounds of moves, and the flows of all rounds together."""
-OWN_SECONDS, JOINT_SECONDS = 20.0, 2.0
+OWN_SECONDS, JOINT_SECONDS = 20.0, 1.5
 """Time after which the method for one job, or one for all phases together, is cut off."""
 METHOD_SHARE = 0.25
 """The share of the remaining time limit that either may take."""

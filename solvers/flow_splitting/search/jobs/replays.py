@@ -17,8 +17,8 @@ TIE = 1.005
 """Factor within which the ends of two plans' last jobs count as equal."""
 NEGLIGIBLE_DELAY = 1.02
 """Factor by which an earlier job may be slower without a noticeable loss."""
-MAX_SAMPLES = 8
-"""Most samples of the hash by which a plan is ranked."""
+MIN_SAMPLES, MAX_SAMPLES, SAMPLED_FLOWS = 3, 8, 6_000
+"""The range of the samples of the hash by which a plan is ranked, and the flows of all of them."""
 
 
 class Replay(NamedTuple):
@@ -73,5 +73,6 @@ class Replays:
 
     def submit(self, plan: ListedPlan) -> None:
         """Replay a valid plan."""
-        replay = replay_group(self._instance, plan, max_samples=MAX_SAMPLES)
+        samples = int(np.clip(SAMPLED_FLOWS // (1 + len(plan.flow)), MIN_SAMPLES, MAX_SAMPLES))
+        replay = replay_group(self._instance, plan, max_samples=samples)
         self.all.append(Replay(plan, replay.phase_ends, replay.job_times))
