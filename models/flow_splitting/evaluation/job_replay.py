@@ -2,6 +2,9 @@
 
 Where flows are hashed, a job's time is its mean over samples of the hash. These are drawn until the
 means are precise, or until a limit on the work is reached.
+
+A pooled phase has so many queue pairs that its samples hardly differ. The pools of the first sample
+thus serve for all, and later samples need draw only one subflow for each of its flows.
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,7 +17,12 @@ from planner.models.flow_splitting.evaluation.changes import listed
 from planner.models.flow_splitting.evaluation.fluid import simulation_sampler
 from planner.models.flow_splitting.evaluation.job_groups import JobGroup, job_groups
 from planner.models.flow_splitting.evaluation.simulation.event_loop import FluidSimulation
-from planner.models.flow_splitting.evaluation.simulation.pooling import pooled, pooled_phases
+from planner.models.flow_splitting.evaluation.simulation.pooling import (
+    Pools,
+    pooled,
+    pooled_phases,
+    pools_of,
+)
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
@@ -101,7 +109,8 @@ def replay_group(
         plan = plan.model_copy(update={"queue_pairs": 0})
 
     (step,) = instance.view.steps
-    simulations_of = simulation_sampler(instance, plan)
+    is_pooled = pooled_phases(step, is_random=True)[step.flows.phase]
+    simulations_of = simulation_sampler(instance, plan, is_drawn_once=is_pooled)
     simulations = (simulations_of(sample)[0] for sample in range(max_samples))
     return replay_samples(step, simulations, is_random=uses_ecmp(plan), also_alone=also_alone)
 
@@ -117,15 +126,21 @@ def replay_samples(
     jobs = list(step.phases_by_job)
     last_phases = [phases[-1] for phases in step.phases_by_job.values()]
     is_pooled = pooled_phases(step, is_random=is_random)
-    phase_ends = []
+    pools: dict[int, Pools] = {}
+    phase_ends: list[FloatArray] = []
     times_alone: list[list[float]] = []
     work = 0
     is_exact = not is_pooled.any()
 
     for drawn in simulations:
-        simulation = pooled(drawn, step, is_pooled)
+        if phase_ends:
+            work += DRAWING_WORK * len(drawn.flow)
+        else:
+            pools = {phase: pools_of(drawn, phase) for phase in np.flatnonzero(is_pooled).tolist()}
+
+        simulation = pooled(drawn, step, pools)
         phase_ends.append(_phase_ends(step, simulation))
-        work += simulation.work + DRAWING_WORK * len(drawn.flow)
+        work += simulation.work
         is_exact &= simulation.is_exact
         if also_alone and len(jobs) > 1 and len(times_alone) < MIN_SAMPLES:
             times_alone.append([_phase_ends(step, simulation, job).max() for job in jobs])

@@ -122,3 +122,4 @@ def _samples(instance: FlowSplitting, hashing: Hashing) -> Iterator[FluidSimulat
             hashing.queue_pairs * connections[flow] / np.bincount(flow)[flow]
         )
         yield simulation
+        subflows = np.where(is_pooled, 1, subflows)  # Later samples reuse the first one's pools.

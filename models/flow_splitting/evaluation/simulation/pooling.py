@@ -6,9 +6,11 @@ at the sum of the members' sizes, each divided by the time of that link. By itse
 thus lasts as long as its busiest link needs.
 """
 
+from typing import NamedTuple
+
 import numpy as np
 
-from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.flow_splitting.evaluation.simulation.event_loop import FluidSimulation
 from planner.models.flow_splitting.network.traffic import Step
 
@@ -30,14 +32,29 @@ def pooled_phases(step: Step, *, is_random: bool) -> BoolArray:
     return np.array(is_pooled)
 
 
-def pooled(simulation: FluidSimulation, step: Step, is_pooled: BoolArray) -> FluidSimulation:
-    """Return the simulation with some phases pooled, in which each phase counts as a flow."""
+class Pools(NamedTuple):
+    """The pooled subflows of one phase, as arrays by link."""
+
+    size: FloatArray
+    weight: FloatArray
+    max_speed: FloatArray
+    link_time: FloatArray
+
+
+def pooled(simulation: FluidSimulation, step: Step, pools: dict[int, Pools]) -> FluidSimulation:
+    """Return the simulation with the given pools[phase], in which each phase counts as a flow."""
+    job_of_phase = np.array([phase.job for phase in step.phases])
+    is_pooled = np.isin(np.arange(len(step.phases)), list(pools))
     kept = np.flatnonzero(~is_pooled[simulation.phase])
     phase, size, weight = simulation.phase[kept], simulation.size[kept], simulation.weight[kept]
     links, rate = simulation.links[:, kept], simulation.rate
 
-    for number in np.flatnonzero(is_pooled).tolist():
-        link, pool_size, pool_weight, max_speed = _pools(simulation, number)
+    for number, pool in pools.items():
+        # Of the links that no other job uses, only the busiest of the phase can decide its end.
+        is_needed = np.zeros(len(simulation.rate), dtype=bool)
+        is_needed[simulation.links[:, simulation.job != job_of_phase[number]]] = True
+        is_needed[pool.link_time.argmax()] = True
+        link = np.flatnonzero(is_needed & (pool.link_time > 0))
 
         # The first hop of a pool is its link, and the second a new link that caps its speed.
         pool_links = np.zeros((max(len(links), 2), len(link)), dtype=np.int64)
@@ -45,21 +62,19 @@ def pooled(simulation: FluidSimulation, step: Step, is_pooled: BoolArray) -> Flu
         pool_links[1] = len(rate) + np.arange(len(link))
         padded_links = np.pad(links, ((0, len(pool_links) - len(links)), (0, 0)))
 
-        links, rate = np.hstack([padded_links, pool_links]), np.append(rate, max_speed)
+        links, rate = np.hstack([padded_links, pool_links]), np.append(rate, pool.max_speed[link])
         phase = np.append(phase, np.full(len(link), number))
-        size, weight = np.append(size, pool_size), np.append(weight, pool_weight)
+        size, weight = np.append(size, pool.size[link]), np.append(weight, pool.weight[link])
 
     result = FluidSimulation(phase, size, links, rate, simulation.precision)
     result.weight = weight
     result.phase = phase
-    result.job = np.array([each.job for each in step.phases])[phase]
+    result.job = job_of_phase[phase]
     return result
 
 
-def _pools(
-    simulation: FluidSimulation, phase: int
-) -> tuple[IntArray, FloatArray, FloatArray, FloatArray]:
-    """Return the link, the bytes, the fair shares and the highest speed of a phase's pools."""
+def pools_of(simulation: FluidSimulation, phase: int) -> Pools:
+    """Return the pools of one phase."""
     is_member = simulation.phase == phase
     links = simulation.links.compress(is_member, axis=1)
     size = simulation.size[is_member]
@@ -72,11 +87,4 @@ def _pools(
     link_time = np.divide(load, simulation.rate, out=np.zeros(link_count), where=load > 0)
     path_time = link_time[links].max(axis=0)
     max_speed = by_link(np.divide(size, path_time, out=np.zeros_like(size), where=path_time > 0))
-    weight = by_link(simulation.weight[is_member])
-
-    # Of the links that no other job uses, only the busiest of the phase can decide its end.
-    is_needed = np.zeros(link_count, dtype=bool)
-    is_needed[simulation.links[:, simulation.job != simulation.job[is_member.argmax()]]] = True
-    is_needed[link_time.argmax()] = True
-    link = np.flatnonzero(is_needed & (link_time > 0))
-    return link, load[link], weight[link], max_speed[link]
+    return Pools(load, by_link(simulation.weight[is_member]), max_speed, link_time)
