@@ -40,8 +40,9 @@ def ratios(seed: int) -> dict[str, float]:
         advised = mean_time(instance, {}, queue_pairs, SAMPLES, is_weighted=is_weighted)
     quoted = tuned.value if baseline is None else baseline.objective
     jobs = np.divide(*(each.metrics.get("job_times", each.value) for each in (result, tuned)))
+    paced = result.metrics.get("paced_time", result.value)  # The sampler does not replay jobs.
     return {
-        "plan: `value` / sampled time": result.value / planned,
+        "plan: `value` / sampled time": paced / planned,
         "tuned ECMP: quoted / sampled time": quoted / hashed,
         ADVICE: advised / hashed,
         "the job that gains most: plan / tuned ECMP": jobs.min(),
