@@ -3,8 +3,8 @@
 Where flows are hashed, a job's time is its mean over samples of the hash. These are drawn until the
 means are precise, or until a limit on the work is reached.
 
-A pooled phase has so many queue pairs that its samples hardly differ. The pools of the first sample
-thus serve for all, and later samples need draw only one subflow for each of its flows.
+A very large phase keeps the pools of the first sample, so later samples need draw only one subflow
+for each of its flows.
 """
 
 from collections.abc import Iterable, Sequence
@@ -19,6 +19,7 @@ from planner.models.flow_splitting.evaluation.job_groups import JobGroup, job_gr
 from planner.models.flow_splitting.evaluation.simulation.event_loop import FluidSimulation
 from planner.models.flow_splitting.evaluation.simulation.pooling import (
     Pools,
+    phases_drawn_once,
     pooled,
     pooled_phases,
     pools_of,
@@ -109,8 +110,8 @@ def replay_group(
         plan = plan.model_copy(update={"queue_pairs": 0})
 
     (step,) = instance.view.steps
-    is_pooled = pooled_phases(step, is_random=True)[step.flows.phase]
-    simulations_of = simulation_sampler(instance, plan, is_drawn_once=is_pooled)
+    is_drawn_once = phases_drawn_once(step)[step.flows.phase]
+    simulations_of = simulation_sampler(instance, plan, is_drawn_once)
     simulations = (simulations_of(sample)[0] for sample in range(max_samples))
     return replay_samples(step, simulations, is_random=uses_ecmp(plan), also_alone=also_alone)
 
@@ -126,6 +127,7 @@ def replay_samples(
     jobs = list(step.phases_by_job)
     last_phases = [phases[-1] for phases in step.phases_by_job.values()]
     is_pooled = pooled_phases(step, is_random=is_random)
+    is_drawn_once = phases_drawn_once(step)
     pools: dict[int, Pools] = {}
     phase_ends: list[FloatArray] = []
     times_alone: list[list[float]] = []
@@ -133,10 +135,10 @@ def replay_samples(
     is_exact = not is_pooled.any()
 
     for drawn in simulations:
-        if phase_ends:
+        is_fresh = is_pooled & ~is_drawn_once if phase_ends else is_pooled
+        pools |= {phase: pools_of(drawn, phase) for phase in np.flatnonzero(is_fresh).tolist()}
+        if phase_ends or not is_drawn_once.any():
             work += DRAWING_WORK * len(drawn.flow)
-        else:
-            pools = {phase: pools_of(drawn, phase) for phase in np.flatnonzero(is_pooled).tolist()}
 
         simulation = pooled(drawn, step, pools)
         phase_ends.append(_phase_ends(step, simulation))

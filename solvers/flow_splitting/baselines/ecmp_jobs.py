@@ -20,7 +20,10 @@ from planner.models.flow_splitting.evaluation.job_replay import (
     replay_samples,
 )
 from planner.models.flow_splitting.evaluation.simulation.event_loop import COARSE, FluidSimulation
-from planner.models.flow_splitting.evaluation.simulation.pooling import pooled_phases
+from planner.models.flow_splitting.evaluation.simulation.pooling import (
+    phases_drawn_once,
+    pooled_phases,
+)
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
@@ -122,4 +125,4 @@ def _samples(instance: FlowSplitting, hashing: Hashing) -> Iterator[FluidSimulat
             hashing.queue_pairs * connections[flow] / np.bincount(flow)[flow]
         )
         yield simulation
-        subflows = np.where(is_pooled, 1, subflows)  # Later samples reuse the first one's pools.
+        subflows = np.where(phases_drawn_once(step)[step.flows.phase], 1, subflows)

@@ -20,6 +20,8 @@ MAX_EQUAL_HASHED_FLOWS = 4_000
 """The same in samples of ECMP, which differ from each other by more than the error of pooling."""
 MAX_UNEQUAL_FLOWS = 300_000
 """The same for flows of several sizes, whose order of completion a pool ignores."""
+MAX_REDRAWN_FLOWS = 50_000
+"""Flows of a pooled phase above which its first sample of ECMP serves for all."""
 
 
 def pooled_phases(step: Step, *, is_random: bool) -> BoolArray:
@@ -30,6 +32,12 @@ def pooled_phases(step: Step, *, is_random: bool) -> BoolArray:
         limit = MAX_UNEQUAL_FLOWS if phase.flows.equal_size is None else max_equal_flows
         is_pooled.append(len(phase.traffic) > limit)
     return np.array(is_pooled)
+
+
+def phases_drawn_once(step: Step) -> BoolArray:
+    """Return whether each phase is pooled, and so large that its samples hardly differ."""
+    flows = np.array([len(phase.traffic) for phase in step.phase_steps])
+    return pooled_phases(step, is_random=True) & (flows > MAX_REDRAWN_FLOWS)
 
 
 class Pools(NamedTuple):
