@@ -14,6 +14,9 @@ from planner.models.base.quantities import Dimension
 Unit = Dimension | str
 """A dimension, whose values are shown with the prefix that suits them, or the name of a unit."""
 
+JOBS_TIMED_UNDER = "jobs_timed_under"
+"""In a study, the metric that names the advised baseline whose job times replace a plan's."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Itemised:

@@ -8,8 +8,9 @@ the servers at random. The advice is the plan, or ECMP where the answer prefers 
 rows are the planner's own fluid simulation, which the sampler does not check.
 
 Where failed links make paths unequal, tuned ECMP may weight them by bandwidth. A sampled time is at
-least the sum of any one job's phases, but concurrent jobs can end later. The advice follows their
-simulated end, so it can prefer ECMP to a plan with a lower sampled time.
+least the sum of any one job's phases, but concurrent jobs can end later. The quoted time of ECMP
+and the advice follow their simulated end, so the advice can prefer ECMP to a plan with a lower
+sampled time.
 """
 
 import numpy as np

@@ -7,6 +7,7 @@ A list with a value per item, such as `job_times`, becomes `job_times.NAME` for 
 from collections.abc import Mapping
 from typing import Any
 
+from planner.models.base.measures import JOBS_TIMED_UNDER
 from planner.results.claims import RUN_METRICS
 from planner.results.instance import instance_of
 from planner.results.performance import mean_metrics
@@ -35,10 +36,13 @@ def _scalar_metrics(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any
     return scalars
 
 
-def _item_metrics(result: Result) -> dict[str, float | None]:
+def _item_metrics(result: Result) -> dict[str, Any]:
     """Return the value of each item, and the worst; `None` where one is unknown."""
     metrics = mean_metrics(result)
-    flat = {}
+    flat: dict[str, Any] = {}
+    if JOBS_TIMED_UNDER in metrics:
+        flat[JOBS_TIMED_UNDER] = metrics[JOBS_TIMED_UNDER]
+
     for name, measure in measures_of(result.problem).items():
         itemised = measure.itemised
         if itemised is None or name not in metrics:

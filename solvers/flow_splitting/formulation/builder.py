@@ -3,7 +3,8 @@
 This file says which instances the program refuses, builds it with the names that users see, and
 states its scope: the set of routings for which its optimum is valid. The program pins every flow,
 that is, chooses its paths. It is therefore a restriction if plans may also leave the flows to some
-targets to ECMP (`view.may_hash`), and a relaxation if the instance limits the number of subflows.
+targets to ECMP (`view.may_hash`). It is a relaxation if the instance limits the number of subflows,
+or has jobs, which can end later than their busiest link.
 
 Where plans may use ECMP, the program's optimum is no lower bound on them. The *splittable bound*
 then takes its place: the closed-form bound (`simple_proofs`) for flows that may be split freely.
@@ -93,8 +94,12 @@ def _build(instance: FlowSplitting) -> Formulation:
     accuracy: Accuracy = "exact"
     if instance.view.may_hash:
         accuracy = "restriction"
-    elif view.limits is not None:
+    elif view.limits is not None or instance.workload.jobs:
         accuracy = "relaxation"
+
+    scope = _scope(view)
+    if instance.workload.jobs:
+        scope += "; jobs are timed by `paced_time`, and may end later"
 
     return Formulation(
         library="pulp",
@@ -108,7 +113,7 @@ def _build(instance: FlowSplitting) -> Formulation:
         unit=view.unit,
         scale=scale,
         accuracy=accuracy,
-        scope=_scope(view),
+        scope=scope,
         decode=lambda _: plan_of(view, [model.routing() for model in models]),
         _assignment=lambda plan: [
             *plan_values(instance.view, models, lower_bounds, plan),

@@ -1,6 +1,7 @@
 """The figures by which `compare` and studies rank the plans of several methods."""
 
 from planner.models.base.evaluation import Metric
+from planner.models.base.measures import JOBS_TIMED_UNDER
 from planner.models.base.performance import Figure
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
@@ -28,15 +29,18 @@ def mean_lists(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> dic
     """
     if "job_times" not in outcome.metrics:
         return {}
+
+    means: dict[str, Metric] = {}
     if is_ecmp_sample(plan, outcome):
         hashing = hashing_of(outcome.options)
     elif _advises_ecmp(instance, plan, outcome) and (tuning := tuning_for(instance, plan)):
         hashing = Hashing(tuning.count, tuning.is_weighted)
+        means[JOBS_TIMED_UNDER] = "tuned ECMP"
     else:
         return {}
 
     replay = ecmp_job_times(instance.under_nccl, hashing, also_alone=True)
-    return {"job_times": replay.times.tolist(), "job_slowdowns": replay.slowdowns.tolist()}
+    return means | {"job_times": replay.times.tolist(), "job_slowdowns": replay.slowdowns.tolist()}
 
 
 def _advises_ecmp(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> bool:

@@ -145,6 +145,7 @@ def test_a_limit_is_checked_on_ecmp_if_the_answer_advises_that():
     assert run.series("objective").values == pytest.approx([6])
     assert 4.5 < run.series("job_times.three").values[0] < 5.5
     assert run.decision.verdicts() == ["chosen"]
+    assert cells(run.decision.table(), "plan")[0].endswith("timed under tuned ECMP, as advised")
 
 
 def test_the_tightest_limit_on_ports_does_not_name_the_worst_failure():

@@ -262,3 +262,15 @@ def test_repeated_rounds_of_moves_end_the_last_job_sooner(seed, is_graph, last_e
     if is_graph:
         data["topology"] = as_graph(data["topology"])
     assert max(pl.solve(data).metrics["job_times"]) <= 1.03 * last_end
+
+
+def test_the_program_of_jobs_is_a_relaxation_whose_result_is_replayed(tmp_path):
+    instance = pl.load(concurrent_jobs(3))
+    (path,) = pl.export(instance, "lp", tmp_path / "jobs.lp")
+    _, scope, *_ = path.read_text("utf-8").splitlines()
+    assert scope.startswith("\\ relaxation")
+    assert "paced_time" in scope
+
+    result = pl.formulate(instance).solve()
+    assert result.value == max(result.metrics["job_times"])
+    assert result.bound <= result.metrics["paced_time"] * (1 + 1e-9)
