@@ -40,6 +40,7 @@ nav:
       - docs/tutorials/quantum_network_simulation.md
   - Guides:
       - docs/guides/writing_input.md
+      - docs/guides/constraints.md
       - docs/guides/reading_results.md
       - docs/guides/studies.md
       - docs/guides/studies_on_clusters.md

@@ -10,6 +10,12 @@ from typing import Any
 
 import numpy as np
 
+from planner.solvers.engines.names import legal
+from planner.solvers.formulation import Formulation
+
+UNLABELLED = "added"
+"""The label of an added constraint that has none."""
+
 # Violations that count as rounding errors, relative to the size of a row's terms.
 _INTEGER_TOLERANCE = 1e-12
 _LINEAR_TOLERANCE = 1e-6
@@ -37,6 +43,21 @@ def as_constraint(library: str, row: Any) -> Any:
     import cvxpy
 
     return cvxpy.Constant(0) <= limit
+
+
+def add_row(formulation: Formulation, row: Any, label: str) -> Any:
+    """Add a constraint from `as_constraint` to a model, and return it as the model holds it."""
+    model = formulation.model
+    if formulation.library == "cvxpy":  # Its problems are immutable, so a new one is built.
+        formulation.model = type(model)(model.objective, [*model.constraints, row.set_label(label)])
+        return row
+    if formulation.library == "cpsat":
+        return model.add(row).with_name(label)
+
+    row = model.addConstraint(row)
+    # Files need a unique name for each row. PuLP reserves those that begin with `_`.
+    row.name = f"{legal(label).lstrip('_') or UNLABELLED}.{row.id}"
+    return row
 
 
 def has_variables(library: str, row: Any) -> bool:

@@ -121,15 +121,15 @@ def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
     return RowSubset(model, (row for row in model.constraints() if row.id not in dropped))
 
 
-def conflict_reason(conflict: Conflict) -> Reason:
-    """Return a conflict in words."""
+def conflict_reason(conflict: Conflict, field: str = "add") -> Reason:
+    """Return a conflict in words; its labels come from `add`, or from the field `constraints`."""
     labels = [f"`{label}`" for label in conflict.labels]
     if len(labels) > _MAX_LISTED_LABELS:
         labels[_MAX_LISTED_LABELS:] = [f"{len(labels) - _MAX_LISTED_LABELS} more"]
     listed = joined(labels)
 
     if not labels:
-        message = "The model is infeasible even without the constraints from `add`."
+        message = f"The model is infeasible even without the constraints from `{field}`."
     elif not conflict.is_minimal:
         cause = "The time did not suffice" if conflict.stopped_by == "time" else "The search failed"
         message = f"{cause} to isolate the conflict: it may need fewer constraints than {listed}."
@@ -137,4 +137,4 @@ def conflict_reason(conflict: Conflict) -> Reason:
         message = f"The constraints under {listed} cannot be met, even on their own."
     else:
         message = f"The constraints under {listed} conflict, and the conflict needs each of them."
-    return Reason(code=CONFLICT, constraint="add", where="added constraints", message=message)
+    return Reason(code=CONFLICT, constraint=field, where="added constraints", message=message)

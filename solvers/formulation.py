@@ -111,6 +111,8 @@ class Formulation:
     """By name: a variable or linear expression, or a dict of them by the instance's names."""
     constraints: dict[str, Any] = field(default_factory=dict)
     """By name: a dict of the main rows, or of those from `add`, keyed like the variables."""
+    quantities: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """By name: the expression of each entry of a quantity that `constraints` can limit."""
     data: Mapping[str, Any] = field(default_factory=dict)
     """By name: a dict of constants that constraints may need, such as each candidate's route."""
     objective: str
@@ -134,6 +136,8 @@ class Formulation:
     """The library's solvers that can hold the model, the default first; `None` for all."""
     agreement: Callable[[Any], Agreement] | None = None
     """Returns the `Agreement` with a given plan; `None` if the model cannot start from a plan."""
+    tie_break: Callable[[], Any] | None = field(default=None, repr=False)
+    """Returns what a PuLP model minimises among its best plans within `constraints`."""
     limits: Mapping[str, Limit] = field(default_factory=dict)
     """The units of the shadow prices, by name of the constraints."""
     warnings: Callable[[float | None], tuple[PlanWarning, ...]] = lambda value: ()
@@ -228,6 +232,8 @@ class Builder:
 
     The problem's own search leaves out some candidates, such as detours, which a user's added
     constraint may make necessary."""
+    wider: Callable[[Any], Formulation | None] = lambda instance: None
+    """Returns a model with further plans, which the instance's `constraints` may need, if any."""
     certificate: Callable[[Any], Certificate | None] = lambda instance: None
     """Returns a bound on all plans of an instance, for a model that covers only some of them."""
     omits: Callable[[Any, Any], str | None] = lambda instance, plan: None

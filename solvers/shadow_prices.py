@@ -24,6 +24,7 @@ from typing import Any
 
 import numpy as np
 
+from planner.solvers.added_constraints import UNLABELLED
 from planner.solvers.engines.names import name_of
 from planner.solvers.engines.outcome import Outcome, Status, is_closed
 from planner.solvers.engines.pulp_arrays import terms_by_row
@@ -31,8 +32,6 @@ from planner.solvers.engines.snapshots import row_key
 from planner.solvers.formulation import Formulation, Limit
 from planner.solvers.formulation_start import is_integer
 
-UNLABELLED = "added"
-"""The label of an added constraint that has none."""
 _ROW_UNIT = Limit("unit", lambda key: 1.0)
 """For rows without a declared limit: the price is per unit of the row's right-hand side."""
 _CONIC_GAP = 1e-4

@@ -59,6 +59,10 @@ class ArrayForm(ABC):
     def array(self, plan: Any) -> NDArray[Any]:
         """Return a plan's array; raises `CapabilityError` if no array describes it."""
 
+    def meets(self, rule: Any, plans: NDArray[Any]) -> BoolArray:
+        """Return which of `plans[plan, *axes]` meet a `Rule`, for problems with `constraints`."""
+        raise NotImplementedError
+
     def from_native(self, given: Any) -> Any:
         """Convert another usual form of plans, such as a mixing matrix; return others unchanged."""
         return given

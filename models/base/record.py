@@ -102,10 +102,13 @@ def _integer_as_text(name: object) -> object:
     return str(name) if type(name) is int and abs(name) < 10**200 else name
 
 
+AS_TEXT = _NameValidator(_integer_as_text)
+"""Lets an integer stand for its digits."""
+
 Name = Annotated[
     str,
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=r"^[^\s,;]+$"),
-    _NameValidator(_integer_as_text),
+    AS_TEXT,
 ]
 """The name of a host, link or flow. It has no blanks, commas or semicolons, which separate values
 in CSV files and on the command line."""
@@ -129,7 +132,7 @@ NodeName = Annotated[
     str,
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=NODE_PATTERN),
     BeforeValidator(lambda node: node_name(node) if is_coordinates(node) else node),
-    _NameValidator(_integer_as_text),
+    AS_TEXT,
 ]
 """The name of a node of a network, which may have single spaces between its words."""
 

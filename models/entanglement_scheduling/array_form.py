@@ -14,6 +14,7 @@ import numpy as np
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
+from planner.models.constraints.rule import Rule
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.evaluation.memory_forms import Memories, RouteMemories
@@ -28,6 +29,7 @@ from planner.models.entanglement_scheduling.plan import (
     ReservationPlan,
     SchedulePlan,
 )
+from planner.models.entanglement_scheduling.quantities import links_of, meets_with_routes
 
 
 class StartSlots(ArrayForm):
@@ -152,6 +154,14 @@ class StartSlots(ArrayForm):
             feasible[index] = not any(pool_violations(view, timetable))
 
         return Scores(admitted @ self._value, feasible)
+
+    def meets(self, rule: Rule, plans: IntArray) -> BoolArray:
+        """Check the admissions and the routes of the fixed protocols."""
+        routes = []
+        for demand in self._template.demand.tolist():
+            protocol = self._protocols.get(demand)  # A rigid task has none.
+            routes.append((demand, links_of(protocol) if protocol else []))
+        return meets_with_routes(self._view, rule, routes, self._admitted(plans))
 
     def plan(self, array: IntArray) -> SchedulePlan:
         """Return the schedule of the demands that have all their repetitions."""

@@ -16,7 +16,11 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.entanglement_scheduling.compiled.demands import DemandSpec, compile_demands
+from planner.models.entanglement_scheduling.compiled.demands import (
+    DemandSpec,
+    compile_demands,
+    names_of,
+)
 from planner.models.entanglement_scheduling.compiled.network import Network, compile_network
 from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.compiled.traffic import Traffic
@@ -263,6 +267,11 @@ def count_demands(instance: Fields) -> int:
     if isinstance(workload, Random):
         return len(draw_demands(compile_network(instance), workload))
     return len(workload.tasks if isinstance(workload, Tasks) else workload.demands)
+
+
+def demand_names(instance: Fields) -> list[str]:
+    """Return the names of the demands or tasks, without a search for their periods."""
+    return names_of(instance, _workload_entries(instance, compile_network(instance)))
 
 
 def _workload_entries(instance: Fields, network: Network) -> tuple[Demand | Task, ...]:

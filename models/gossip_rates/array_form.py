@@ -13,8 +13,9 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.array_form import ArrayForm, Scores
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.constraints.rule import Rule
 from planner.models.gossip_rates.evaluate import evaluate
 from planner.models.gossip_rates.evaluation import batch
 from planner.models.gossip_rates.evaluation.slow_links import slow_sets, subgraph
@@ -155,6 +156,11 @@ class EdgeValues(ArrayForm):
             scores.value[row] = evaluation.objectives[0].value
             scores.feasible[row] = not evaluation.violations
         return scores
+
+    def meets(self, rule: Rule, plans: FloatArray) -> BoolArray:
+        """Check the rates or weights."""
+        rate, _ = self._rates_and_calls(plans)
+        return rule.is_met(rate)
 
     def plan(self, array: FloatArray) -> RatesPlan:
         """Return the plan, which keeps every edge but the slow links that it does not use."""

@@ -17,6 +17,7 @@ import numpy as np
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
+from planner.models.constraints.rule import Rule
 from planner.models.hierarchical_sharding.costs import tables as costs
 from planner.models.hierarchical_sharding.costs.families import plan_families
 from planner.models.hierarchical_sharding.costs.uniform import NO_UNIFORM, has_uniform_plans
@@ -25,10 +26,13 @@ from planner.models.hierarchical_sharding.frameworks.overhead import uniform_ove
 from planner.models.hierarchical_sharding.frameworks.rules import active_collectives
 from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, batch_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
+from planner.models.hierarchical_sharding.plan import STATES, ShardingPlan, UniformPlan
+from planner.models.hierarchical_sharding.quantities import (
+    PEAK_MEMORY,
+    ruled_view,
+)
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL
 
-STATES = ("parameters", "secondary", "gradients", "optimizer")
 _KEEP_COLUMN = 0
 """Position of `keep` among the options."""
 
@@ -39,7 +43,7 @@ class ShardingDegrees(ArrayForm):
     is_integer = True
 
     def __init__(self, instance: HierarchicalSharding) -> None:
-        view = instance.view
+        view = ruled_view(instance)
         if not has_uniform_plans(view):
             raise CapabilityError(f"an array gives all layers one sharding, but {NO_UNIFORM}")
         self._view = view
@@ -95,6 +99,13 @@ class ShardingDegrees(ArrayForm):
             seconds[rows] = costs.objective_time(self._view, schedule, durations)
             feasible[rows] = self._is_feasible(batch, degrees[rows], example)
         return Scores(seconds, feasible)
+
+    def meets(self, rule: Rule, plans: IntArray) -> BoolArray:
+        """Check the shard counts; `score` has applied the rules on memory, as a lower limit."""
+        if rule.quantity is PEAK_MEMORY:
+            return np.ones(len(plans), dtype=bool)
+        degrees, _ = self._split(plans)
+        return rule.is_met(degrees.prod(axis=2, dtype=float))
 
     def _is_feasible(self, batch: PlanBatch, degrees: IntArray, example: UniformPlan) -> BoolArray:
         """Return which plans some allowed framework runs within the memory limit.

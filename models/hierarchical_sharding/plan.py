@@ -17,6 +17,9 @@ from pydantic import Field
 from planner.models.base.artefacts import Plan
 from planner.models.base.record import Count, Index, Name, Record
 
+STATES = ("parameters", "secondary", "gradients", "optimizer")
+"""The parts of the model state; `secondary` is a second copy of the parameters, as in ZeRO++."""
+
 Shards = Annotated[tuple[Count, ...], Field(max_length=12)]
 """Per level, innermost first, into how many shards a state is split; 1 replicates it there."""
 

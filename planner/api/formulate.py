@@ -26,11 +26,12 @@ from planner.api.sources import (
     prepared_with_plan,
     read_if_result,
 )
-from planner.formats.formulations import builder_of
+from planner.formats.formulations import builder_of, built_with_rules
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.errors import AuditError, CapabilityError, refuse
 from planner.models.base.instance import Instance
+from planner.models.constraints.fields import constraints_of
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
 from planner.results.wording import GIVEN
@@ -118,7 +119,7 @@ def formulate(
     # Added constraints may require candidates that our own search prunes, such as detours.
     loaded = builder.unpruned(loaded)
     plan_arguments = [base_plan] if needs_plan else []
-    built = builder.build(loaded, *plan_arguments, **options)
+    built = built_with_rules(builder, loaded, *plan_arguments, **options)
 
     if base is None or base_plan is None:
         base = None
@@ -201,8 +202,9 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
             return Answer(stopped_by=base.stopped_by, notes=(note,))
 
     plan_arguments = [base.plan] if base and needs_plan else []
-    built = builder.build(instance, *plan_arguments)
-    # This method is a cross-check, so it takes Clarabel where that can hold the model.
-    if built.backends is None:
+    built = built_with_rules(builder, instance, *plan_arguments)
+    # This method is a cross-check, so it takes Clarabel where that can hold the model. Its
+    # solutions are not accurate enough for the tolerance of `constraints`.
+    if built.backends is None and not constraints_of(instance):
         built = replace(built, _built_in=None)
     return solve_built(built, Origin(instance, builder, base), run)

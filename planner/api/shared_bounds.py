@@ -8,7 +8,9 @@ from collections.abc import Mapping, Sequence
 
 from planner.api.sources import problem_of
 from planner.models.base.instance import Instance
+from planner.models.constraints.fields import constraints_of
 from planner.results.assessment import in_scope
+from planner.results.instance import known_instance
 from planner.results.result import Result
 
 
@@ -34,12 +36,16 @@ def best_bound_for_plan(
 
 
 def with_strongest_bound(results: Sequence[Result]) -> Result | None:
-    """Return the result with the strongest bound; verified bounds beat solver-reported ones."""
+    """Return the result with the strongest bound; verified bounds beat solver-reported ones.
+
+    Certificates ignore `constraints`, so under those the tightest bound wins, whatever its source.
+    """
     bounded = [result for result in results if result.bound is not None]
     sign = _sign(results)
+    prefers_verified = not any(constraints_of(known_instance(result)) for result in bounded)
     return max(
         bounded,
-        key=lambda result: (result.bound_verified, sign * (result.bound or 0.0)),
+        key=lambda result: (prefers_verified and result.bound_verified, sign * (result.bound or 0)),
         default=None,
     )
 

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from planner.api.previous import improves
 from planner.models.base.evaluation import Evaluation
+from planner.models.constraints.check import breaks_only_rules
 from planner.results.assessment import Assessment, assess
 from planner.results.recompute import Findings
 from planner.results.shown import measures_of
@@ -52,13 +53,19 @@ class Stage:
 
     @property
     def is_defective(self) -> bool:
-        """Whether its certificate is wrong, or its plan is infeasible without being a baseline."""
+        """Whether its certificate is wrong, or its plan is infeasible without an excuse."""
         checked = self.findings.checked
         is_refuted = checked is not None and bool(checked.violations)
         is_infeasible = self.findings.evaluation is not None and self.feasible_evaluation is None
+        return is_refuted or (is_infeasible and not self.may_break_limits)
 
-        # A baseline is a method that only serves for comparison, so its plan may be infeasible.
-        return is_refuted or (is_infeasible and self.method.proves != "baseline")
+    @property
+    def may_break_limits(self) -> bool:
+        """Whether its plan's violations are reported, and are no defect of the method.
+
+        A baseline only serves for comparison, and most methods never see the `constraints`.
+        """
+        return self.method.proves == "baseline" or breaks_only_rules(self.findings.evaluation)
 
     def assessment(self, tolerance: float) -> Assessment:
         """Return the status, bound and gap that a result would have.

@@ -168,7 +168,7 @@ def _trial(
             without_logging(),
         ):
             # This refuses a format that would ignore constraints that the user has added.
-            format_.check_extended(result)
+            format_.check_extended(result, instance)
             if format_.check is not None:
                 resolve(format_.check)(result, instance)
             else:

@@ -5,8 +5,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from planner.models.base.errors import CapabilityError
+from planner.models.constraints.fields import constraints_of
 
 if TYPE_CHECKING:
+    from planner.models.base.instance import Instance
     from planner.results.result import Result
 
 
@@ -58,7 +60,7 @@ class Format:
     target: Target | None = None
     """The program that loads the export; `None` for a table, plot or report for general use."""
     has_alternatives: bool = False
-    """Whether the export holds other plans, which would ignore a user's changes to the model."""
+    """Whether the export holds other plans, which would ignore a user's own constraints."""
 
     @property
     def reads(self) -> bool:
@@ -70,9 +72,10 @@ class Format:
         """Whether results can be exported to it."""
         return self.write is not None
 
-    def check_extended(self, result: "Result | None") -> None:
-        """Raise `CapabilityError` if the export would ignore the changes to a result's model."""
-        if self.has_alternatives and result is not None and result.is_extended:
+    def check_extended(self, result: "Result | None", instance: "Instance") -> None:
+        """Raise `CapabilityError` if the export would ignore `constraints` or a changed model."""
+        is_extended = result is not None and result.is_extended
+        if self.has_alternatives and (is_extended or constraints_of(instance)):
             message = f"`{self.name}` holds other plans, which would ignore the added constraints"
             raise CapabilityError(f"{message}; export this plan in another format")
 

@@ -10,13 +10,14 @@ import logging
 import math
 import pkgutil
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from planner.catalog import get, problems
 from planner.formats.format import Target
 from planner.formats.options import Options
 from planner.loading.words import suggest
 from planner.models.base.errors import CapabilityError, refuse
+from planner.models.constraints.compilation import rules_of
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
@@ -83,6 +84,17 @@ def builder_of(instance: "Instance", kind: str | None) -> "Builder":
     raise CapabilityError("\n".join(refusals))
 
 
+def built_with_rules(
+    builder: "Builder", instance: "Instance", *plan: Any, **options: Any
+) -> "Formulation":
+    """Build the model of an instance, with the rows of its `constraints`."""
+    from planner.solvers.rule_rows import add_rules
+
+    formulation = builder.build(instance, *plan, **options)
+    add_rules(formulation, rules_of(instance, get(instance.problem).model.quantities))
+    return formulation
+
+
 def target(name: str) -> Target:
     """Return the solvers that have been tested with the export `lp` or `mps`."""
     return Target(
@@ -125,9 +137,9 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
 
     builder = _file_builder(instance)
     if result is not None and needs_result(instance):
-        formulation = builder.build(instance, result.plan)
+        formulation = built_with_rules(builder, instance, result.plan)
     else:
-        formulation = builder.build(instance)
+        formulation = built_with_rules(builder, instance)
     model = formulation.model  # A PuLP problem.
 
     # `formulation.scale` converts the model's objective into the unit of the result.

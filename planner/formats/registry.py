@@ -138,7 +138,7 @@ def export_file(
         raise refuse("file-format-export", message, fix, "format")
 
     # This refuses a format that would ignore constraints that the user has added to the model.
-    format_.check_extended(result)
+    format_.check_extended(result, instance)
     written: list[Path] = resolve(format_.write)(
         result, instance, Path(path), Options(format_, options)
     )

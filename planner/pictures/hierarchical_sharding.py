@@ -14,6 +14,7 @@ from matplotlib.axes import Axes
 
 from planner.models.base.gains import gain_text
 from planner.models.base.quantities import MEMORY
+from planner.models.constraints.fields import constraints_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.reporting.levels import unit_names
 from planner.models.hierarchical_sharding.view import TIE_RTOL, View
@@ -53,13 +54,14 @@ MEMORY_PARTS = {
 
 def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `levels`, `pareto` if the front is known, `step` and `memory`."""
-    view = cast("HierarchicalSharding", instance_of(result)).view
+    instance = cast("HierarchicalSharding", instance_of(result))
+    view = instance.view
     metrics = cast("dict[str, float]", result.metrics)
     chosen = (metrics["memory"], metrics[view.objective_name])
 
-    # An extended result solves an optimisation model that the user has changed, and the front would
-    # ignore those changes. `landscape` too gives `None` where the front is not known.
-    alternatives = None if result.is_extended else landscape(view)
+    # The front would ignore `constraints`, and a user's changes to the solver's model. `landscape`
+    # too gives `None` where the front is not known.
+    alternatives = None if result.is_extended or constraints_of(instance) else landscape(view)
     front = []
     if alternatives is not None and alternatives.front:
         front.append(pareto(view, alternatives.front, chosen))

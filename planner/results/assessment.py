@@ -138,10 +138,13 @@ def assess(
     else:
         status = "feasible"
 
+    # Added constraints that worsen the first objective leave no bound on the later ones.
+    reaches_proof = status == "optimal" and not (is_extended and reported.source == "solver")
+
     has_invalid_certificate = checked is not None and proof is None
     return Assessment(
         status=status,
-        objectives=_bounded_objectives(evaluation, proof, reported, is_optimal=status == "optimal"),
+        objectives=_bounded_objectives(evaluation, proof, reported, is_optimal=reaches_proof),
         bound=reported.bound,
         bound_source=reported.source,
         gap=relative_gap(value, reported.bound),

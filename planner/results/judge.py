@@ -30,6 +30,7 @@ from planner.models.base.evaluation import (
     Reason,
 )
 from planner.models.base.instance import Instance
+from planner.models.constraints.fields import constraints_of
 from planner.results.assessment import Assessment, assess
 from planner.results.audit import audit, is_unproved_infeasible
 from planner.results.recompute import Findings, check_answer, with_diagnosis
@@ -116,7 +117,7 @@ def judge(
         solver_bound=answer.solver_bound,
         solver_scope=answer.solver_scope,
         claims_infeasible=claims_infeasible,
-        is_extended=bool(about.options.get(EXTENDED)),
+        is_extended=bool(about.options.get(EXTENDED) or constraints_of(instance)),
     )
     audit(
         problem,

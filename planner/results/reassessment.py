@@ -12,6 +12,7 @@ from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import CheckedBound, Evaluation, Violation
 from planner.models.base.instance import Instance
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.constraints.fields import constraints_of
 from planner.results.assessment import Assessment, assess, matches
 from planner.results.audit import tolerance_of
 from planner.results.claims import compare
@@ -55,6 +56,7 @@ def reassess(result: Result, instance: Instance) -> Reassessment:
     # `bound_scope` belongs to the proven bound.
     solver_bound = result.bound if result.bound_source == "solver" else result.solver_bound
     solver_scope = result.bound_scope if result.solver_bound is None else None
+    has_added_rows = result.is_extended or bool(constraints_of(instance))
     assessment = assess(
         evaluation,
         checked,
@@ -62,7 +64,7 @@ def reassess(result: Result, instance: Instance) -> Reassessment:
         solver_bound=solver_bound,
         solver_scope=solver_scope,
         claims_infeasible=result.status == "infeasible" and result.certificate is None,
-        is_extended=result.is_extended and result.bound_source == "solver",
+        is_extended=has_added_rows and result.bound_source == "solver",
     )
 
     claims = _claims(result, evaluation, checked, assessment)

@@ -8,10 +8,12 @@ the meaning, an example and the fix for each code; some of the codes are raised 
 import re
 from collections.abc import Iterator
 
+from planner.catalog import get
 from planner.loading.documents.paths import Path, format_path, parse_path
 from planner.loading.documents.tree import at
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import Instance
+from planner.models.constraints.check import rule_warnings
 from planner.results.wording import STOPS
 from planner.solvers.contract import Answer
 
@@ -101,6 +103,7 @@ def input_warnings(instance: Instance) -> tuple[PlanWarning, ...]:
     """Return the warnings that hold for every plan of an instance, and without a plan."""
     return (
         *instance._input_warnings(),
+        *rule_warnings(get(instance.problem).model, instance),
         *_replaced_defaults(instance),
         *_unused_field_warnings(instance),
         *_overruled_sizes(instance),

@@ -20,6 +20,9 @@ else:
     import planner.api.descriptions as _shared
     import planner.results.result as _results
     from planner.models.base.sidecar import Sidecar as _Sidecar
+    from planner.models.constraints.fields import Constraint as _Constraint
+    from planner.models.constraints.fields import Exclusion as _Exclusion
+    from planner.models.constraints.fields import Term as _Term
     from planner.models.gossip_rates.input.fields import Budget as _Budget
     from planner.models.gossip_rates.input.fields import Edge as _Edge
     from planner.models.gossip_rates.input.fields import EdgeList as _EdgeList
@@ -37,6 +40,7 @@ else:
 
         topology: EdgeList | Family
         budget: Budget
+        constraints: tuple[Constraint, ...]
 
         def __init__(
             self,
@@ -58,6 +62,7 @@ else:
             algorithm: _typing.Literal["dadao", "a2cid2", "dsgd", "dimat", "gradient_tracking"] | None = ...,
             objective: _typing.Literal["fastest_mixing", "fewest_messages", "gradient_rate", "total_resistance", "fdla", "fmmc", "edge_selection"] = ...,
             min_eigenvalue: float | None = ...,
+            constraints: _abc.Sequence[_Constraint | _input.Fields] | _input.Array = ...,
         ) -> None: ...
 
         _result_type: _typing.ClassVar[type[_Result]]
@@ -145,6 +150,43 @@ else:
             matching: bool = ...,
             clock: float | None = ...,
             bandwidth: bool | None = ...,
+        ) -> None: ...
+
+    class Constraint(_Constraint):
+        """A limit on a sum over one quantity of the plan. With null for its limits, it is off."""
+
+        terms: tuple[Term, ...]
+
+        def __init__(
+            self,
+            *,
+            name: str,
+            sum: str,
+            where: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int | _Exclusion | _input.Fields] | _input.Array = ...,
+            terms: _abc.Sequence[_Term | _input.Fields] | _input.Array = ...,
+            for_each: _abc.Sequence[str] | _input.Array | str = ...,
+            at_least: int | float | str | _typing.Any | None = ...,
+            at_most: int | float | str | _typing.Any | None = ...,
+            equals: int | float | str | _typing.Any | None = ...,
+        ) -> None: ...
+
+    class Exclusion(_Exclusion):
+        """All labels of a column but some."""
+
+        def __init__(
+            self,
+            *,
+            excluded: _abc.Sequence[str | int] | _input.Array | str | int,
+        ) -> None: ...
+
+    class Term(_Term):
+        """One part of a weighted sum."""
+
+        def __init__(
+            self,
+            *,
+            where: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int | _Exclusion | _input.Fields] | _input.Array = ...,
+            times: float = ...,
         ) -> None: ...
 
     class RatesPlan(_RatesPlan):

@@ -11,6 +11,7 @@ from repeats import repeated
 from small_wans import AROUND_A_SPUR, DETOUR, least_excess, overloaded, wan, without_bands
 
 import planner as pl
+from planner.models.flow_splitting.plans.graph_plans import arc_loads
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.search.graph import (
     exact_paths,
@@ -19,7 +20,6 @@ from planner.solvers.flow_splitting.search.graph import (
     min_cost_flow,
     multi_commodity,
 )
-from planner.solvers.flow_splitting.search.graph.paths_plan import arc_loads
 from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting
 from planner.solvers.flow_splitting.search.graph.state import GraphState, route_on_shortest_paths
 

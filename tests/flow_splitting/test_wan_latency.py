@@ -8,6 +8,7 @@ from scipy.optimize import linprog
 from small_wans import AROUND_A_SPUR, seeded, wan, without_bands
 
 import planner as pl
+from planner.models.flow_splitting.plans.graph_plans import arc_loads
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.trees import Paths
 from planner.solvers.flow_splitting.search.graph import (
@@ -15,7 +16,6 @@ from planner.solvers.flow_splitting.search.graph import (
     min_cost_flow,
     multi_commodity,
 )
-from planner.solvers.flow_splitting.search.graph.paths_plan import arc_loads
 from planner.solvers.flow_splitting.search.graph.state import GraphState
 
 

@@ -72,6 +72,12 @@ class DemandSpec:
         return self.rate > self.requested_rate * (1 + float(RATE_SLACK))
 
 
+def names_of(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[str]:
+    """Return the name of each demand or task; those without one are numbered."""
+    kind = "task" if isinstance(instance.workload, Tasks) else "demand"
+    return [entry.name or f"{kind}{index}" for index, entry in enumerate(entries)]
+
+
 def compile_demands(
     instance: Fields, network: Network, entries: tuple[Demand | Task, ...]
 ) -> tuple[DemandSpec, ...]:
@@ -82,8 +88,8 @@ def compile_demands(
     periods = _periods(instance, entries)
 
     specs = []
-    for index, entry in enumerate(entries):
-        name, path = f"{kind}{index}", f"{field}[{index}]"
+    for index, (entry, name) in enumerate(zip(entries, names_of(instance, entries), strict=True)):
+        path = f"{field}[{index}]"
         spec = _compile_demand(instance, entry, periods[index], name, path, node_index)
         if index in instance.limits.without_lanes:
             spec = replace(spec, request=replace(spec.request, most_lanes=0))
@@ -131,7 +137,7 @@ def _compile_demand(
     instance: Fields,
     entry: Demand | Task,
     period: int,
-    default_name: str,
+    name: str,
     field: str,
     node_index: dict[str, int],
 ) -> DemandSpec:
@@ -155,7 +161,7 @@ def _compile_demand(
         limit for limit in (global_jitter_limit(instance), entry.max_jitter) if limit is not None
     ]
     return DemandSpec(
-        name=entry.name or default_name,
+        name=name,
         field=field,
         source=None if entry.source is None else node_index[entry.source],
         target=None if entry.target is None else node_index[entry.target],

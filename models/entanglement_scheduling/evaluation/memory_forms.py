@@ -15,9 +15,10 @@ from collections import defaultdict
 import numpy as np
 
 from planner.models.base.array_form import ArrayForm, Scores
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.constraints.rule import Rule
 from planner.models.entanglement_scheduling.costs.bursts import promised, shared_burst
 from planner.models.entanglement_scheduling.costs.loss_network import equilibrium
 from planner.models.entanglement_scheduling.costs.reservations import candidates_of
@@ -30,6 +31,7 @@ from planner.models.entanglement_scheduling.evaluation.requests import per_hour
 from planner.models.entanglement_scheduling.evaluation.reservations import evaluate_reservations
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import AllocationPlan, Reservation, ReservationPlan
+from planner.models.entanglement_scheduling.quantities import meets_with_routes
 
 
 def _resized(reservation: Reservation, memories: int) -> Reservation:
@@ -113,6 +115,11 @@ class RouteMemories(ArrayForm):
 
         # Each admitted demand adds its value to the objective: 1, its weight or its rate.
         return Scores(admitted @ demand_values(view), feasible)
+
+    def meets(self, rule: Rule, plans: IntArray) -> BoolArray:
+        """Check the admissions and the routes that have memories."""
+        routes = [(route.demand, route.links) for route in self._routes]
+        return meets_with_routes(self._view, rule, routes, plans > 0)
 
     def plan(self, array: IntArray) -> ReservationPlan:
         """Return the reservations that have memories."""

@@ -15,6 +15,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.numbers import WHOLE
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Record
+from planner.models.constraints.fields import Constraint
 from planner.models.entanglement_scheduling.input.hardware import Hardware, Protocols
 from planner.models.entanglement_scheduling.input.topology import Topology
 from planner.models.entanglement_scheduling.input.workload import Periods, Workload
@@ -101,6 +102,8 @@ class Fields(Instance):
     set, and for data that a Python program passes without a `schema_version`."""
     limits: Limits = Limits()
     """Constraints on the schedule."""
+    constraints: tuple[Constraint, ...] = ()
+    """Your own limits on sums of the plan's [quantities](#quantities)."""
 
     def _against_reservations(self) -> str | None:
         """Return the part of the input that standing reservations cannot honour, if any."""

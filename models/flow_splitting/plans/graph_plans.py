@@ -8,7 +8,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
@@ -16,6 +17,7 @@ from planner.models.flow_splitting.plan import (
     GraphPlan,
     PathsByStepPlan,
 )
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 
 def step_column(plan: GraphPlan) -> IntArray:
@@ -68,3 +70,23 @@ def aggregate_by_source(flows: Flows, plan: ExplicitPathsPlan) -> AggregatedArcs
     source, arc = np.divmod(keys, arc_count)
     size = np.bincount(entry, hop_size, len(keys)).astype(np.float64)
     return AggregatedArcsPlan(source=source, arc=arc, size=size)
+
+
+def arc_loads(network: ArcNetwork, plan: AggregatedArcsPlan | ExplicitPathsPlan) -> FloatArray:
+    """Return the traffic[arc] of a plan."""
+    if isinstance(plan, AggregatedArcsPlan):
+        return sum_by(plan.arc, plan.size, len(network.rate))
+
+    # `plan.arcs` joins all paths: subflow i has the entries path_start[i] : path_start[i + 1].
+    subflow_of_entry = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
+    return sum_by(plan.arcs, plan.size[subflow_of_entry], len(network.rate))
+
+
+def arc_shares(flows: Flows, network: ArcNetwork, plan: ExplicitPathsPlan) -> FloatArray:
+    """Return the fraction[crossing flow, arc] of each flow that takes each arc."""
+    hops = np.diff(plan.path_start)
+    position = np.searchsorted(flows.crossing_ids, plan.flow)
+    share = np.zeros((len(flows.crossing_ids), len(network.rate)))
+    path_share = plan.size / flows.size[plan.flow]
+    np.add.at(share, (position.repeat(hops), plan.arcs), path_share.repeat(hops))
+    return share

@@ -3,6 +3,7 @@
 from typing import Literal
 
 from planner.models.base.instance import Instance
+from planner.models.constraints.fields import Constraint
 from planner.models.hierarchical_sharding.input.model import Model
 from planner.models.hierarchical_sharding.input.training import Limits, Policy, Precision, Training
 from planner.models.topologies.hierarchy import Machine
@@ -27,3 +28,5 @@ class Fields(Instance):
     """Limits on device memory and process groups."""
     objective: Literal["communication_time", "step_time"] = "communication_time"
     """The time to minimise; ties are broken by device memory."""
+    constraints: tuple[Constraint, ...] = ()
+    """Your own limits on sums of the plan's [quantities](#quantities)."""

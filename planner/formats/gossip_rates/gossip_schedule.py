@@ -66,6 +66,9 @@ MAX_ERROR_NODES = 2_000
 """Most workers for which `error_after` is written; it needs a dense matrix."""
 LOCKSTEP_SHARE = 0.9
 """Share of the plan's algebraic connectivity below which the export warns."""
+_UNPACED = (
+    "A schedule rounds the rates and sets no pace, so its exchanges may violate `constraints`."
+)
 _GREEDY = "Greedy pairs are for plain SGD; the plan's rates and momentum constants do not apply."
 _NO_GAIN = "Greedy pairs do no better here, so the slots follow the planned rates."
 _ROUNDED = "the shares of the matchings are rounded. Raise the option `length`"
@@ -83,6 +86,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
 
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
     from planner.formats.gossip_rates.gossip.slots import errors_after, periodic
+    from planner.models.constraints.fields import constraints_of
     from planner.models.gossip_rates.evaluation.constraints import round_times
     from planner.models.gossip_rates.view import exchange_times
     from planner.solvers.gossip_rates.search.rounds import greedy_pairs
@@ -91,6 +95,8 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     view, names = instance.view, solution.names
     length = options.whole("length", 32, least=1, most=100_000)
     is_greedy = options.choice("pairs", ("planned", "greedy"), "planned") == "greedy"
+    if is_greedy and constraints_of(instance):
+        raise options.refuse("pairs", "greedy pairs ignore `constraints`", "Leave it out.")
     if is_greedy and (reason := greedy_pairs.refuses(view)):
         fix = "Leave it out, or solve with `objective: fastest_mixing` and only `budget.node: 1`."
         raise options.refuse("pairs", reason, fix)
@@ -128,6 +134,8 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     if not solution.is_synchronous:
         largest_error, connectivity = _lockstep_quality(solution, exchanges, period)
         values |= {"largest_error": largest_error, "lockstep_lambda_2": connectivity}
+        if constraints_of(instance):
+            note(_UNPACED, is_warning=True)
         if not is_greedy:
             _warn_of_slow_mixing(result, instance, slots, connectivity)
 

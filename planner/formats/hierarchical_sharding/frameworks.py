@@ -62,6 +62,8 @@ def choose(
         if judged.reason != judged.refusal:
             message += f"; there is no alternative plan: {judged.reason}"
         raise CapabilityError(message + hint)
+    if not judged.expressible:
+        _check_constraints(instance, nearest.plan, f"{judged.refusal}", hint)
     if not judged.expressible and not options.flag("nearest"):
         summary = describe(nearest.plan, instance.view)
         message = f"{judged.refusal}. The nearest plan it can run is {summary}: {losses(nearest)}"
@@ -69,6 +71,19 @@ def choose(
 
     _log_warnings(framework, instance, nearest)
     return nearest
+
+
+def _check_constraints(
+    instance: "HierarchicalSharding", substitute: "ShardingPlan", refusal: str, hint: str
+) -> None:
+    """Raise `CapabilityError` if the nearest plan violates one of the instance's `constraints`."""
+    from planner.models.constraints.check import VIOLATED, evaluate_plan
+    from planner.models.hierarchical_sharding import MODEL
+
+    for violation in evaluate_plan(MODEL, instance, substitute).violations:
+        if violation.code == VIOLATED:
+            violated = f"`{violation.constraint}`: {violation.where}"
+            raise CapabilityError(f"{refusal}, and its nearest plan violates {violated}{hint}")
 
 
 def _check_bf16(instance: "HierarchicalSharding") -> None:
@@ -100,11 +115,12 @@ def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Ne
     """Warn of the framework's own buffers, and of recomputation that the file does not set up."""
     from planner.models.hierarchical_sharding.evaluate import evaluate
     from planner.models.hierarchical_sharding.evaluation.warnings import out_of_memory
+    from planner.models.hierarchical_sharding.quantities import ruled_view
 
     # `overhead` is the bytes of these buffers, if known, and `fits` says whether the memory limit
     # still holds with them. It is an upper estimate, so it is no reason to refuse the file.
     if nearest.overhead is not None and not nearest.fits:
-        warning = out_of_memory(instance.view, framework, nearest.memory, nearest.overhead)
+        warning = out_of_memory(ruled_view(instance), framework, nearest.memory, nearest.overhead)
         log.warning("warning: %s", warning)
 
     # The Python exports set up the recomputation of whole layers; DeepSpeed's JSON sets up none.

@@ -20,6 +20,7 @@ FORMAT = Format(
     write="planner.formats.hierarchical_sharding.pareto_svg:write",
     check="planner.formats.hierarchical_sharding.pareto_csv:check_front",
     options={"title": "title of the plot (default: the instance name and the method)"},
+    has_alternatives=True,
 )
 
 

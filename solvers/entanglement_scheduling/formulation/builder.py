@@ -8,6 +8,8 @@ Both models only choose among candidates that were computed beforehand, without 
 constraints. If a solution rejects a demand, a warning says so.
 """
 
+from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -54,6 +56,7 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
     )
 
     fit = TimetableFit(view, cp, admitted)
+    routes = _protocol_routes(view, jobs)
 
     # A *rigid* workload has tasks with a fixed use of qubits, so the model covers all its plans.
     # Otherwise the model is a restriction to the candidate protocols.
@@ -64,7 +67,8 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         library="cpsat",
         model=cp.model,
         variables=variables | {"start": all_starts, "memories": _peak_memories(view, cp)},
-        data={"route": _protocol_routes(view, jobs)},
+        quantities=_quantities(view, admitted, protocol, routes),
+        data={"route": routes},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),
         # This converts the model's integer objective back to `unit`.
@@ -80,6 +84,22 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         _assignment=fit.assignment,
         _neighbourhoods=fit.neighbourhoods,
     )
+
+
+def _quantities(
+    view: View,
+    admitted: Mapping[str, Any],
+    chosen: Mapping[tuple[str, int], Any],
+    routes: Mapping[tuple[str, int], tuple[str, ...]],
+) -> dict[str, list[Any]]:
+    """Return the entries of `admitted` and `visits`; a demand has at most one chosen candidate."""
+    visits: dict[tuple[str, str], Any] = {
+        (demand, node): 0 for demand in admitted for node in view.network.names
+    }
+    for (demand, index), nodes in routes.items():
+        for node in nodes:
+            visits[demand, node] = visits[demand, node] + chosen[demand, index]
+    return {"admitted": list(admitted.values()), "visits": list(visits.values())}
 
 
 def _protocol_literals(view: View, cp: IntervalModel) -> dict[tuple[str, int], Any]:
@@ -191,6 +211,17 @@ def _with_detours(instance: EntanglementScheduling) -> EntanglementScheduling:
     return widened if _is_small_enough(widened.view) else instance
 
 
+def _timetable_with_detours(instance: EntanglementScheduling) -> Formulation | None:
+    """Return the model with detours, if the instance's own has none and this one is not too large.
+
+    Its candidates are not those of the instance, so it proves nothing about any class of its plans.
+    """
+    widened = _with_detours(instance)
+    if widened is instance:
+        return None
+    return replace(_timetable_formulation(widened), bound_scope=None)
+
+
 def _is_small_enough(view: View) -> bool:
     """Return whether the timetable model would stay within the limits on its size."""
     # Each segment of a shape needs an interval variable in every repetition.
@@ -219,6 +250,7 @@ CP = Builder(
     in_its_mode=partial(_in_mode, "timetable"),
     is_in_its_mode=lambda plan: isinstance(plan, SchedulePlan),
     unpruned=_with_detours,  # The user's constraints may make detours necessary.
+    wider=_timetable_with_detours,
 )
 
 
@@ -257,6 +289,7 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
         model=ilp.model,
         variables=variables | {"memories": ilp.memories},
         constraints=ilp.constraints,
+        quantities=_quantities(view, ilp.admitted, ilp.candidate, routes),
         data={"route": routes},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),

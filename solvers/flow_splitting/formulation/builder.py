@@ -13,6 +13,7 @@ from functools import partial
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.rounding import agrees
+from planner.models.constraints.fields import constraints_of
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
@@ -25,6 +26,7 @@ from planner.solvers.flow_splitting.common.answer import (
     simple_proofs,
 )
 from planner.solvers.flow_splitting.formulation.decoding import plan_of
+from planner.solvers.flow_splitting.formulation.graph_quantities import mean_path_length, quantities
 from planner.solvers.flow_splitting.formulation.names import (
     named_link_rows,
     named_shares,
@@ -101,6 +103,9 @@ def _build(instance: FlowSplitting) -> Formulation:
         model=problem,
         variables=variables,
         constraints={"capacity": capacity_rows},
+        # Only a graph with a single step takes `constraints`.
+        quantities=quantities(view, models[0]) if constraints_of(instance) else {},
+        tie_break=lambda: mean_path_length(view, models[0]),
         data={"ends": ends},
         limits={"capacity": limit},
         warnings=partial(_hashing_warnings, instance.view),

@@ -8,6 +8,7 @@ import numpy as np
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.models.flow_splitting.plans.graph_plans import arc_shares
 from planner.solvers.flow_splitting.formulation.fabric_ilp import FabricIlp
 from planner.solvers.flow_splitting.formulation.graph_ilp import GraphIlp
 from planner.solvers.flow_splitting.formulation.path_lp import PathLp
@@ -44,9 +45,5 @@ def ilp_values(routes: Routes, program: FabricIlp, subflows: Routed) -> Assignme
 
 def arc_values(flows: Flows, program: GraphIlp, paths: ExplicitPathsPlan) -> Assignment:
     """Return the shares of `graph_ilp`, which has a class for each crossing flow."""
-    hops = np.diff(paths.path_start)
-    position = np.searchsorted(flows.crossing_ids, paths.flow)
-    share = np.zeros((len(flows.crossing_ids), len(program.network.rate)))
-    path_share = paths.size / flows.size[paths.flow]
-    np.add.at(share, (position.repeat(hops), paths.arcs), path_share.repeat(hops))
+    share = arc_shares(flows, program.network, paths)
     return [(variable, float(share[key])) for key, variable in program.shares.items()]

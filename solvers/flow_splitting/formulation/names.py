@@ -12,7 +12,8 @@ from typing import Any
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
-from planner.models.flow_splitting.network.traffic import Flows, Step
+from planner.models.flow_splitting.network.traffic import Step
+from planner.models.flow_splitting.quantities import crossing_names
 from planner.models.flow_splitting.view import View
 from planner.solvers.engines.names import name_variables
 from planner.solvers.flow_splitting.formulation.steps import StepModel
@@ -38,7 +39,7 @@ def named_shares(
     ends: dict[str, tuple[str, str]] = {}
     for number, (step, model) in enumerate(zip(steps, models, strict=True)):
         prefix = step_prefix(instance.view, number)
-        flow_names = [prefix + name for name in _flow_names(step.flows)]
+        flow_names = [prefix + name for name in crossing_names(step.flows)]
 
         # Like the model, `crossing` has only the flows that leave their leaf or node.
         sources, targets, _ = step.flows.crossing
@@ -165,13 +166,6 @@ def _link_name_and_rate(routes: Routes, labels: Labels, link: int) -> tuple[tupl
     has_suffix = lane > 0 and routes.fabric.port is None
     name = (tail, head, lane + 1) if has_suffix else (tail, head)
     return name, routes.rate[link]
-
-
-def _flow_names(flows: Flows) -> list[str]:
-    """Return the names of the flows that leave their leaf or node."""
-    return [
-        flows.names[flow] if flows.names else f"flow{flow}" for flow in flows.crossing_ids.tolist()
-    ]
 
 
 def _choice_names(instance: FlowSplitting) -> list[tuple[Any, ...]]:

@@ -19,7 +19,7 @@ from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Rou
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan, FlowPlan, uses_ecmp
 from planner.models.flow_splitting.plans import hashing
-from planner.models.flow_splitting.plans.graph_plans import plan_of_step
+from planner.models.flow_splitting.plans.graph_plans import arc_loads, plan_of_step
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
@@ -194,9 +194,7 @@ def _graph_model(
 
 def _busiest_arc_time(view: View, paths: ExplicitPathsPlan) -> float:
     assert view.network is not None
-    rate = view.network.rate
-    load = np.bincount(paths.arcs, paths.size.repeat(np.diff(paths.path_start)), len(rate))
-    return float((load / rate).max())
+    return float((arc_loads(view.network, paths) / view.network.rate).max())
 
 
 def _one_per_flow(flows: Flows) -> FlowClasses:

@@ -14,13 +14,16 @@ from functools import partial
 from typing import Any, cast
 
 import numpy as np
+from scipy.sparse import eye_array
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import PlanWarning
+from planner.models.constraints.compilation import rules_of
 from planner.models.gossip_rates.evaluation.slow_links import edge_scope, slow_sets, subgraph
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import NO_EDGES, RatesPlan
+from planner.models.gossip_rates.quantities import QUANTITIES
 from planner.models.gossip_rates.view import NetworkView
 from planner.models.topologies.labels import EdgeMapping
 from planner.models.topologies.naming import Naming
@@ -32,8 +35,10 @@ from planner.solvers.gossip_rates.formulation import decoding, sdp
 from planner.solvers.gossip_rates.formulation.refusals import general_backends, refuses
 from planner.solvers.gossip_rates.formulation.scaling import scs_options
 
-_NOISE = 1e-6
-"""Fraction of the highest rate below which a value of the interior-point solver counts as zero."""
+_NOISE_LEVELS = (1e-6, 1e-9, 1e-12)
+"""Fractions of the highest rate below which a value of the interior-point solver counts as zero.
+
+The first with which the plan meets the instance's `constraints` applies."""
 _RELATIVE = (
     "every choice of rates up to a common factor, which `plan` sets to reach the limits; constrain "
     "only ratios of rates"
@@ -56,7 +61,12 @@ BuiltIn = Callable[[sdp.GossipSdp], BuiltInSolver]
 
 def sdp_builder(search: Search, built_in: BuiltIn) -> Builder:
     """Return the builder of the SDP on the links that the plan of `search` keeps."""
-    return Builder(build=partial(_build, search, built_in), refuses=_refuses, takes_plan="fallback")
+    build = partial(_build, search, built_in)
+
+    def with_slow_links(instance: GossipRates) -> Formulation | None:
+        return build(instance, every_edge=True) if slow_sets(instance.view) else None
+
+    return Builder(build=build, refuses=_refuses, takes_plan="fallback", wider=with_slow_links)
 
 
 def _refuses(instance: GossipRates) -> str | None:
@@ -100,6 +110,7 @@ def _build(
         model=program.problem,
         variables={name: EdgeMapping(by_edge) for name, by_edge in variables.items()},
         constraints=constraints,
+        quantities={quantity: _on_all_edges(program)},
         limits=_limit_units(program, names),
         objective=view.objective,
         unit=view.unit if view.objective in ("fastest_mixing", "gradient_rate") else "1",
@@ -109,7 +120,7 @@ def _build(
         backends=general_backends(view),
         _scs_options=scs_options(view),
         _built_in=built_in(program),
-        decode=lambda _: _decode(program, dropped),
+        decode=lambda _: _decode(instance, program, dropped),
         _assignment=partial(_values_of, program),
         _fixed_choices=lambda _: _FIXED_EDGES if depends_on_kept_edges else None,
     )
@@ -186,6 +197,12 @@ def _variables(
     return variables
 
 
+def _on_all_edges(program: sdp.GossipSdp) -> Any:
+    """Return the vector of all rates or weights in the instance's units; 0 on unusable edges."""
+    selection = eye_array(program.view.edges, format="csc")[:, program.used]
+    return (program.unit * selection) @ program.rate
+
+
 def _limit_constraints(
     program: sdp.GossipSdp, names: Naming, edges: list[tuple[str, str]]
 ) -> dict[str, Any]:
@@ -241,19 +258,20 @@ def _values_of(program: sdp.GossipSdp, plan: RatesPlan) -> Assignment:
     return values
 
 
-def _decode(program: sdp.GossipSdp, dropped: IntArray) -> RatesPlan:
+def _decode(instance: GossipRates, program: sdp.GossipSdp, dropped: IntArray) -> RatesPlan:
     """Return the plan of the solved program, which drops the given links."""
+    variables = [program.rate] if program.view.clock is None else [program.rate, program.calls]
+    solution = [variable.value for variable in variables]
+    rules = rules_of(instance, QUANTITIES)
+
     # Small rates above the noise are kept, since a constraint of the user may require them.
-    _remove_noise(program.rate)
-    if program.view.clock is not None:
-        _remove_noise(program.calls)
-    return _feasible_plan(program).model_copy(update={"dropped": dropped})
-
-
-def _remove_noise(variable: Any) -> None:
-    """Set the negligible entries of a solved CVXPY variable to zero."""
-    magnitude = abs(variable.value)
-    variable.value = np.where(magnitude > _NOISE * magnitude.max(), variable.value, 0)
+    for noise in _NOISE_LEVELS:
+        for variable, values in zip(variables, solution, strict=True):
+            variable.value = np.where(abs(values) > noise * abs(values).max(), values, 0)
+        plan = _feasible_plan(program)
+        if all(rule.is_met(plan.rate) for rule in rules):
+            break
+    return plan.model_copy(update={"dropped": dropped})
 
 
 def _feasible_plan(program: sdp.GossipSdp) -> RatesPlan:

@@ -35,6 +35,7 @@ from planner.models.hierarchical_sharding.costs.uniform import (
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import (
+    STATES,
     MixedPlan,
     Precisions,
     Sharding,
@@ -65,8 +66,6 @@ from planner.solvers.hierarchical_sharding.formulation.uniform_ilp import build_
 
 _NO_BUFFERS = BufferSizes(0.0, 0.0)
 """Empty all-gather and reduce-scatter buffers."""
-_STATES = ("parameters", "secondary", "gradients", "optimizer")
-"""The parts of the model state; `secondary` is a second copy of the parameters, as in ZeRO++."""
 _MAX_COUNTED = 2_000_000
 """Up to this many uniform plans, counting those that fit takes under a second."""
 
@@ -135,8 +134,9 @@ def _uniform_model(view: View) -> Formulation:
     chosen = {(plan.sharding, plan.schedule): variable_of[plan] for plan in plans}
     shards = {
         state: program.of_chosen(math.prod(getattr(plan.sharding, state)) for plan in plans)
-        for state in _STATES
+        for state in STATES
     }
+    memory = program.of_chosen(points.memory.tolist())
 
     def assignment(plan: ShardingPlan) -> Assignment:
         if not isinstance(plan, UniformPlan) or plan not in variable_of:
@@ -150,8 +150,9 @@ def _uniform_model(view: View) -> Formulation:
         variables={
             **name_variables({"chosen": chosen}, _variable_suffix),
             "shards": shards,
-            "memory": program.of_chosen(points.memory.tolist()),
+            "memory": memory,
         },
+        quantities={"shards": list(shards.values()), "memory": [memory]},
         objective=view.objective_name,
         unit="s",
         scale=time_unit,

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.evaluation import Evaluation
+from planner.models.constraints.fields import constraints_of
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, Share, UniformPlan
@@ -65,7 +66,7 @@ def report(instance: HierarchicalSharding, plan: ShardingPlan) -> Mapping[str, A
         "groups": groups,
         "time": times,
         "memory": _memory(instance.view, evaluation),
-        **_alternatives(instance.view, time, memory),
+        **_alternatives(instance, time, memory),
         "frameworks": [
             verdict_values(verdict, instance.view) for verdict in verdicts(instance, plan)
         ],
@@ -147,8 +148,12 @@ def _memory(view: View, evaluation: Evaluation) -> dict[str, Any]:
     }
 
 
-def _alternatives(view: View, time: float, memory: float) -> dict[str, Any]:
+def _alternatives(instance: HierarchicalSharding, time: float, memory: float) -> dict[str, Any]:
     """Return the front of uniform plans and the runners-up of a plan of this time and memory."""
+    if constraints_of(instance):
+        return {"front": None, "runner_ups": None, "front_note": "they would ignore `constraints`"}
+
+    view = instance.view
     alternatives = landscape(view)
     if alternatives is None:
         return {"front": None, "runner_ups": None, "front_note": why_no_uniform_optimum(view)}

@@ -20,6 +20,7 @@ from planner.models.hierarchical_sharding.frameworks.rules import (
 )
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
+from planner.models.hierarchical_sharding.quantities import ruled_view
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
 
@@ -89,7 +90,7 @@ def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) 
 def _verdict(
     instance: HierarchicalSharding, framework: str, plan: ShardingPlan, evaluation: Evaluation
 ) -> Verdict:
-    view = instance.view
+    view = ruled_view(instance)
     original_time, original_memory = _costs(evaluation)
 
     # `shares_of` lists a plan as records (class of layers, number of layers, sharding).

@@ -43,7 +43,11 @@ def correct_unknown_key(
     # A job needs the model's layers, so renaming a key to `parameters` would not help. The search
     # for further errors goes on with the template's model.
     is_size_of_model = path[:-1] == ("model",) and meant in (None, ("model", "parameters"))
-    if is_size_of_model and _model_lacks_layers(data, template):
+    if path == ("constraints",) and isinstance(at(data, path), list):
+        message = f"`{template.problem.name}` takes no `constraints`"
+        fix = "Use the problem's own fields, or add constraints in Python with `planner.formulate`."
+        corrected = document.changed(remove(data, path))
+    elif is_size_of_model and _model_lacks_layers(data, template):
         message = "the model has neither a name nor `kind: transformer` with a full shape"
         fix = _MODEL_FORMS
         corrected = document.changed(data | {"model": template.data["model"]})

@@ -17,6 +17,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.flow_splitting.evaluation.warnings import overloads, rate_fields
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.models.flow_splitting.plans.graph_plans import arc_loads
 from planner.models.topologies.fabrics.graph import Graph
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.search.graph.demand import commodities_on_trees, demand_of
@@ -26,11 +27,7 @@ from planner.solvers.flow_splitting.search.graph.min_cost_flow import (
     ArcCosts,
     cheaper_flows,
 )
-from planner.solvers.flow_splitting.search.graph.paths_plan import (
-    arc_loads,
-    master_plan,
-    plan_paths,
-)
+from planner.solvers.flow_splitting.search.graph.paths_plan import master_plan, plan_paths
 
 HOP_COST = 1e-6 * EXCESS_COST
 """The cost of traffic on an arc, which keeps paths short but never outweighs added capacity."""

@@ -14,9 +14,9 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
+from planner.models.flow_splitting.plans.graph_plans import arc_loads
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.common.heuristics.mcnaughton import NEGLIGIBLE, wrap_around
 from planner.solvers.flow_splitting.common.trees import Paths, Trees, concatenate_paths, spans
@@ -131,13 +131,3 @@ def _disaggregate(commodities: Commodities, path_flows: PathFlows) -> ExplicitPa
 def utilisation(network: ArcNetwork, plan: AggregatedArcsPlan | ExplicitPathsPlan) -> float:
     """Return the highest load over rate of any arc."""
     return float((arc_loads(network, plan) / network.rate).max(initial=0.0))
-
-
-def arc_loads(network: ArcNetwork, plan: AggregatedArcsPlan | ExplicitPathsPlan) -> FloatArray:
-    """Return the traffic[arc] of a plan."""
-    if isinstance(plan, AggregatedArcsPlan):
-        return sum_by(plan.arc, plan.size, len(network.rate))
-
-    # `plan.arcs` joins all paths: subflow i has the entries path_start[i] : path_start[i + 1].
-    subflow_of_entry = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
-    return sum_by(plan.arcs, plan.size[subflow_of_entry], len(network.rate))

@@ -1,0 +1,171 @@
+"""Solves an instance with `constraints`: first without them, and then by fitting the plan.
+
+1. The *relaxed* instance, which has no constraints, is solved as usual. Its certificate stays
+   valid, and if it has no plan, neither has the instance.
+2. If its plan meets the constraints, that plan is the answer.
+3. Otherwise `auto` runs the problem's *fitting method*, which starts from that plan. Any other
+   method that the user has named reports the violations instead.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from planner.api.anytime import FIRST_SHARE
+from planner.api.request import Request
+from planner.api.sources import problem_of
+from planner.api.stages import Stage, best_of, sign_of
+from planner.models.base.evaluation import Evaluation, Reason
+from planner.models.base.instance import Instance
+from planner.models.constraints.check import with_rule_violations
+from planner.models.constraints.fields import without_constraints
+from planner.results.assessment import is_better
+from planner.results.recompute import Findings
+from planner.results.restrictions import RELAXED
+from planner.solvers.contract import Answer, Method, Progress
+from planner.solvers.formulation import FORMULATION
+
+REASONS = {
+    "constraint-unmet": (
+        "No plan that meets `constraints` was found, and the plan without them violates this one.",
+        "a time limit that ends the search",
+    ),
+}
+
+UNMET = "constraint-unmet"
+START = "start"
+"""The option in which a fitting method gets the answer for the relaxed instance."""
+
+BY_FORMULATION = Method(
+    name=FORMULATION,
+    proves="bounded",
+    summary="Solver model: the program of `planner.formulate`, with the rows of `constraints`.",
+    entry="planner.api.fitting:fit",
+    isolated=True,
+)
+"""The fitting method of a problem that declares none."""
+
+
+def fitting_method(instance: Instance) -> Method:
+    """Return the method that finds a plan within the instance's constraints."""
+    return problem_of(instance).solver.fitting or BY_FORMULATION
+
+
+def solve_relaxed(
+    instance: Instance,
+    request: Request,
+    search: Callable[[Instance, Request], Stage],
+    *,
+    leaves_time_from: float | None,
+) -> Stage:
+    """Search the relaxed instance, and check its plan against the constraints.
+
+    If `leaves_time_from` gives the seconds that are spent, time is left for a fitting method.
+    """
+    budget = request.budget
+    if budget.time_limit is not None and leaves_time_from is not None:
+        share = FIRST_SHARE * max(0.0, budget.time_limit - leaves_time_from)
+        budget = replace(budget, time_limit=budget.time_limit - share)
+
+    listener = request.progress
+
+    def relay_bounds(progress: Progress, _: Answer | None) -> None:
+        # A listener may keep the last plan as the answer, and these plans are not yet checked.
+        if listener is not None:
+            listener(replace(progress, objective=None), None)
+
+    relaxed_request = replace(request, budget=budget, progress=relay_bounds)
+    stage = search(without_constraints(instance), relaxed_request)
+
+    plan, evaluation = stage.answer.plan, stage.findings.evaluation
+    if plan is None or evaluation is None:
+        return stage
+
+    # The method's own baselines have no plans that could be checked.
+    value = None if evaluation.violations else evaluation.objective.value
+    answer = replace(stage.answer, baselines={} if value is None else {RELAXED: value})
+    checked = with_rule_violations(problem_of(instance).model, instance, plan, evaluation)
+    return replace(stage, answer=answer, findings=replace(stage.findings, evaluation=checked))
+
+
+def fitted(
+    instance: Instance,
+    relaxed: Stage,
+    request: Request,
+    run_method: Callable[[Method, Request], Stage] | None,
+) -> Stage:
+    """Return the best answer that meets the constraints, given the stage of `solve_relaxed`.
+
+    `run_method` runs and verifies one method; it is `None` if no further method may run.
+    """
+    evaluation = relaxed.findings.evaluation
+    if evaluation is None or relaxed.is_defective:
+        return relaxed
+    # A search that was stopped to leave time continues under the constraints.
+    has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
+    if not evaluation.violations and not has_left_time:
+        return relaxed
+
+    method = fitting_method(instance)
+    incumbent = relaxed if not evaluation.violations else _without_plan(relaxed, evaluation)
+    if run_method is None or relaxed.stopped_by in ("interrupt", "memory"):
+        return incumbent
+    if refusal := method.refuses(instance):
+        note = f"No plan was fitted to the constraints: {refusal}."
+        return replace(incumbent, notes=(*incumbent.notes, note))
+
+    method = replace(method, options={START: "the answer without the constraints"})
+    fit = run_method(method, replace(request, options={START: relaxed.answer}))
+    return _merged(instance, incumbent, fit, request.tolerance)
+
+
+def _without_plan(relaxed: Stage, evaluation: Evaluation) -> Stage:
+    """Return a stage whose plan violates constraints as one without a plan, which says why."""
+    reasons = tuple(
+        Reason(
+            code=UNMET,
+            constraint=violation.constraint,
+            where=violation.where,
+            message="The best plan without constraints violates it.",
+        )
+        for violation in evaluation.violations
+    )
+    answer = replace(
+        relaxed.answer, plan=None, objective=None, reasons=reasons, notes=(), warnings=(), trace=()
+    )
+    findings = Findings(checked=relaxed.findings.checked, stopped_by=relaxed.findings.stopped_by)
+    return replace(relaxed, answer=answer, findings=findings)
+
+
+def _merged(instance: Instance, incumbent: Stage, fit: Stage, tolerance: float) -> Stage:
+    """Return the better plan of both stages with their strongest bounds, and their total times."""
+    stages = [fit, incumbent] if incumbent.answer.plan is None else [incumbent, fit]
+    best = best_of(stages, sign_of(instance.problem, stages), tolerance)
+    relaxed_answer, answer = incumbent.answer, best.answer
+
+    if answer.plan is None and not answer.infeasible:
+        answer = replace(answer, reasons=(*fit.answer.reasons, *relaxed_answer.reasons))
+
+    # Every plan is one of the relaxed instance too, even if that search has missed it.
+    baselines = dict(relaxed_answer.baselines)
+    if evaluation := best.feasible_evaluation:
+        objective = evaluation.objective
+        if objective.value and is_better(objective, objective.value, baselines[RELAXED]):
+            baselines[RELAXED] = objective.value
+
+    is_settled = best.assessment(tolerance).status in ("optimal", "infeasible")
+    answer = replace(
+        answer,
+        baselines=baselines,
+        stopped_by=fit.stopped_by if is_settled else fit.stopped_by or incumbent.stopped_by,
+        deterministic=relaxed_answer.deterministic and fit.answer.deterministic,
+        backends={**relaxed_answer.backends, **fit.answer.backends},
+        programs=relaxed_answer.programs | fit.answer.programs,
+        failures=relaxed_answer.failures + fit.answer.failures,
+    )
+    return replace(
+        best,
+        answer=answer,
+        notes=fit.notes,
+        solve_seconds=incumbent.solve_seconds + fit.solve_seconds,
+        verify_seconds=incumbent.verify_seconds + fit.verify_seconds,
+    )
