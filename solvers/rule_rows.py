@@ -19,11 +19,12 @@ def add_rules(formulation: Formulation, rules: Sequence[Rule]) -> dict[str, list
     """Add the rows of each rule, and return them by the rule's name.
 
     They are also listed in `formulation.constraints[name]`. A key has the row's labels, and then
-    `at_least`, `at_most` or `equals`.
+    `at_least`, `at_most` or `equals`. If the model uses that name itself, the rule's path serves.
     """
     rows_by_name = {}
     for rule in rules:
-        family = formulation.constraints.setdefault(rule.name, Keyed())
+        is_taken = rule.name in formulation.constraints or rule.name in formulation.limits
+        family = formulation.constraints[rule.path if is_taken else rule.name] = Keyed()
         rows = []
         for key, inequality in _inequalities(formulation, rule):
             row = as_constraint(formulation.library, inequality)

@@ -3,7 +3,7 @@
 Terms of this package:
 
 - A *quantity* is a vector that a plan determines, such as the rate of each edge. A problem declares
-  its quantities in `quantities.py`. Each number of the vector is an *entry*.
+  its quantities in `evaluation/quantities.py`. Each number of the vector is an *entry*.
 - A *cell* gives an entry one *label* in each *column*, such as the names of a worker and its peer.
 - A *constraint* is the record that the user writes. It is *off* if all its limits are null.
 - A *rule* is a constraint that was compiled for an instance: a sparse matrix over the entries, with

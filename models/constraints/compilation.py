@@ -83,7 +83,9 @@ def _compile(
     groups, row = _groups(constraint, cells, cell)
 
     # Cells that share an entry count once in each term and row.
-    term, row, entry = np.unique([term, row, cells.entry[cell]], axis=1)
+    shape = (len(selections), len(groups), cells.entry.max(initial=0) + 1)
+    distinct = np.unique(np.ravel_multi_index((term, row, cells.entry[cell]), shape))
+    term, row, entry = np.unravel_index(distinct, shape)
     if quantity.summed_only_by and len(entry) > len(groups):
         message = f"`{constraint.name}` adds up several values of `{quantity.name}`"
         fix = f"To limit each of them, write `for_each: {quantity.summed_only_by}`."

@@ -19,6 +19,7 @@ from planner.models.entanglement_scheduling.compiled.network import COMMUNICATIO
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.evaluation.memory_forms import Memories, RouteMemories
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
+from planner.models.entanglement_scheduling.evaluation.quantities import links_of, meets_with_routes
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
@@ -29,7 +30,6 @@ from planner.models.entanglement_scheduling.plan import (
     ReservationPlan,
     SchedulePlan,
 )
-from planner.models.entanglement_scheduling.quantities import links_of, meets_with_routes
 
 
 class StartSlots(ArrayForm):

@@ -22,15 +22,15 @@ from planner.models.hierarchical_sharding.costs import tables as costs
 from planner.models.hierarchical_sharding.costs.families import plan_families
 from planner.models.hierarchical_sharding.costs.uniform import NO_UNIFORM, has_uniform_plans
 from planner.models.hierarchical_sharding.evaluate import shares_of
+from planner.models.hierarchical_sharding.evaluation.quantities import (
+    PEAK_MEMORY,
+    ruled_view,
+)
 from planner.models.hierarchical_sharding.frameworks.overhead import uniform_overheads
 from planner.models.hierarchical_sharding.frameworks.rules import active_collectives
 from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, batch_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import STATES, ShardingPlan, UniformPlan
-from planner.models.hierarchical_sharding.quantities import (
-    PEAK_MEMORY,
-    ruled_view,
-)
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL
 
 _KEEP_COLUMN = 0

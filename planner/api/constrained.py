@@ -7,18 +7,17 @@
    method that the user has named reports the violations instead.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from planner.api.anytime import FIRST_SHARE
 from planner.api.request import Request
 from planner.api.sources import problem_of
 from planner.api.stages import Stage, best_of, sign_of
-from planner.models.base.evaluation import Evaluation, Reason
+from planner.models.base.evaluation import Reason, Violation
 from planner.models.base.instance import Instance
 from planner.models.constraints.check import with_rule_violations
 from planner.models.constraints.fields import without_constraints
-from planner.results.assessment import is_better
 from planner.results.recompute import Findings
 from planner.results.restrictions import RELAXED
 from planner.solvers.contract import Answer, Method, Progress
@@ -98,15 +97,20 @@ def fitted(
     `run_method` runs and verifies one method; it is `None` if no further method may run.
     """
     evaluation = relaxed.findings.evaluation
-    if evaluation is None or relaxed.is_defective:
+    if relaxed.answer.plan is None or relaxed.is_defective:
         return relaxed
+    if evaluation is None:  # Its verification was cut short, so it may violate the constraints.
+        return _without_plan(relaxed, ())
+    if run_method is None:  # A plan that was rescued from a lost worker may be a fitted one.
+        relaxed = replace(relaxed, answer=replace(relaxed.answer, baselines={}))
+
     # A search that was stopped to leave time continues under the constraints.
     has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
     if not evaluation.violations and not has_left_time:
         return relaxed
 
     method = fitting_method(instance)
-    incumbent = relaxed if not evaluation.violations else _without_plan(relaxed, evaluation)
+    incumbent = _without_plan(relaxed, evaluation.violations) if evaluation.violations else relaxed
     if run_method is None or relaxed.stopped_by in ("interrupt", "memory"):
         return incumbent
     if refusal := method.refuses(instance):
@@ -118,7 +122,7 @@ def fitted(
     return _merged(instance, incumbent, fit, request.tolerance)
 
 
-def _without_plan(relaxed: Stage, evaluation: Evaluation) -> Stage:
+def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
     """Return a stage whose plan violates constraints as one without a plan, which says why."""
     reasons = tuple(
         Reason(
@@ -127,7 +131,7 @@ def _without_plan(relaxed: Stage, evaluation: Evaluation) -> Stage:
             where=violation.where,
             message="The best plan without constraints violates it.",
         )
-        for violation in evaluation.violations
+        for violation in violations
     )
     answer = replace(
         relaxed.answer, plan=None, objective=None, reasons=reasons, notes=(), warnings=(), trace=()
@@ -145,17 +149,10 @@ def _merged(instance: Instance, incumbent: Stage, fit: Stage, tolerance: float) 
     if answer.plan is None and not answer.infeasible:
         answer = replace(answer, reasons=(*fit.answer.reasons, *relaxed_answer.reasons))
 
-    # Every plan is one of the relaxed instance too, even if that search has missed it.
-    baselines = dict(relaxed_answer.baselines)
-    if evaluation := best.feasible_evaluation:
-        objective = evaluation.objective
-        if objective.value and is_better(objective, objective.value, baselines[RELAXED]):
-            baselines[RELAXED] = objective.value
-
     is_settled = best.assessment(tolerance).status in ("optimal", "infeasible")
     answer = replace(
         answer,
-        baselines=baselines,
+        baselines=relaxed_answer.baselines,
         stopped_by=fit.stopped_by if is_settled else fit.stopped_by or incumbent.stopped_by,
         deterministic=relaxed_answer.deterministic and fit.answer.deterministic,
         backends={**relaxed_answer.backends, **fit.answer.backends},

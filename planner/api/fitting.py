@@ -5,6 +5,7 @@ omits plans that the constraints may need, such as detours, a *wider* model is s
 """
 
 import pkgutil
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -59,8 +60,10 @@ def fit(instance: Instance, run: Run) -> Answer:
 
     answer = _solved(instance, formulation, start, violated, run)
     has_cost = answer.objective is None or is_better(start.objective, start.value, answer.objective)
-    if not has_cost or run.stopping():
+    if not has_cost:
         return answer
+    if run.stopping():  # Only the wider model could refute all plans.
+        return replace(answer, infeasible=answer.infeasible and answer.solver_scope is None)
 
     if answer.plan is not None:
         run.report("build", answer=answer)
@@ -158,16 +161,16 @@ def _price_notes(
     if why_no_prices(formulation, outcome) or outcome.objective is None:
         return
 
-    totals = dict.fromkeys((rule.name for rule in rules), 0.0)
-    for name, key, price, _ in prices(formulation, outcome, built=()):
-        if name in totals and isinstance(key, tuple):  # A row of the model's own may share a name.
-            totals[name] += abs(price)
+    totals: defaultdict[str, float] = defaultdict(float)
+    for family, _, price, _ in prices(formulation, outcome, built=()):
+        totals[family] += abs(price)
 
     label = objective_label(instance.problem, start.objective)
     unit = objective_unit(instance.problem, start.objective)
     noise = CONTINUOUS * abs(outcome.objective * formulation.scale)
     for rule in rules:
-        if totals[rule.name] <= noise:
+        total = totals[rule.path if rule.path in formulation.constraints else rule.name]
+        if total <= noise:
             continue
 
         step, step_text = 1.0, "1"
@@ -175,5 +178,5 @@ def _price_notes(
             step, step_text = 0.01, "one percentage point"
         elif rule.cells.dimension is not None:
             step_text = f"1 {rule.cells.dimension.unit}"
-        gain = quantity(step * totals[rule.name], unit)
+        gain = quantity(step * total, unit)
         yield f"Loosening `{rule.name}` by {step_text} improves the {label} by at most {gain}."

@@ -136,3 +136,10 @@ def test_the_expressions_of_a_quantity_have_its_values():
         entries = [pulp.value(entry) or 0 for entry in formulation.quantities[quantity.name]]
         expected = quantity.values(instance, plan, MODEL.evaluate(instance, plan))
         assert entries == pytest.approx(expected.tolist())
+
+
+def test_a_rule_may_have_the_name_of_the_models_own_rows():
+    limit = rule("utilisation", "capacity", where={"from": "n0"}, for_each="link", at_most="5 %")
+    formulation = pl.formulate(wan(limit, seed=1))
+    assert ("n0 -> n1", "at_most") in formulation.constraints["constraints[capacity]"]
+    assert formulation.solve().status == pl.solve(wan(limit, seed=1)).status

@@ -27,11 +27,11 @@ from planner.models.entanglement_scheduling.costs.reserved_route import (
     route_name,
 )
 from planner.models.entanglement_scheduling.costs.values import demand_values
+from planner.models.entanglement_scheduling.evaluation.quantities import meets_with_routes
 from planner.models.entanglement_scheduling.evaluation.requests import per_hour
 from planner.models.entanglement_scheduling.evaluation.reservations import evaluate_reservations
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import AllocationPlan, Reservation, ReservationPlan
-from planner.models.entanglement_scheduling.quantities import meets_with_routes
 
 
 def _resized(reservation: Reservation, memories: int) -> Reservation:

@@ -114,8 +114,8 @@ def _other_export_hint(view: "View", plan: "ShardingPlan") -> str:
 def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Nearest") -> None:
     """Warn of the framework's own buffers, and of recomputation that the file does not set up."""
     from planner.models.hierarchical_sharding.evaluate import evaluate
+    from planner.models.hierarchical_sharding.evaluation.quantities import ruled_view
     from planner.models.hierarchical_sharding.evaluation.warnings import out_of_memory
-    from planner.models.hierarchical_sharding.quantities import ruled_view
 
     # `overhead` is the bytes of these buffers, if known, and `fits` says whether the memory limit
     # still holds with them. It is an upper estimate, so it is no reason to refuse the file.

@@ -90,6 +90,9 @@ def _build(instance: FlowSplitting) -> Formulation:
     variables = name_variables({"share": shares})
     variables |= named_times(view, models, lower_bounds, link_times)
 
+    # Only a graph with a single step takes `constraints`.
+    entries = quantities(view, models[0], link_times.values()) if constraints_of(instance) else {}
+
     markers = [(marker, 0.0) for marker, _ in limit.markers.values()]
 
     accuracy: Accuracy = "exact"
@@ -103,8 +106,7 @@ def _build(instance: FlowSplitting) -> Formulation:
         model=problem,
         variables=variables,
         constraints={"capacity": capacity_rows},
-        # Only a graph with a single step takes `constraints`.
-        quantities=quantities(view, models[0]) if constraints_of(instance) else {},
+        quantities=entries,
         tie_break=lambda: mean_path_length(view, models[0]),
         data={"ends": ends},
         limits={"capacity": limit},

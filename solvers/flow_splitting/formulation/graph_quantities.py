@@ -1,25 +1,25 @@
 """Linear expressions over the arc-flow program of a graph without hosts, which has one step."""
 
+from collections.abc import Iterable
 from typing import Any
 
 from planner.models.flow_splitting.view import View
 from planner.solvers.flow_splitting.formulation.steps import StepModel
 
 
-def quantities(view: View, model: StepModel) -> dict[str, list[Any]]:
-    """Return the entries of `share` and `utilisation`; 0 where a flow has no variable."""
-    from planner.solvers.engines.pulp_model import weighted_sum
+def quantities(view: View, model: StepModel, utilisations: Iterable[Any]) -> dict[str, list[Any]]:
+    """Return the entries of `share` and `utilisation`; 0 where the program has no variable.
 
+    `utilisations` has an expression for each row of `model.capacity`, in their order.
+    """
     assert view.network is not None
-    rates = view.network.rate.tolist()
-    _, _, sizes = view.steps[0].flows.crossing
-
-    shares: list[Any] = [0] * (len(sizes) * len(rates))
-    loads: list[list[tuple[Any, float]]] = [[] for _ in rates]
-    for (flow, arc), share in model.shares.items():
-        shares[flow * len(rates) + arc] = share
-        loads[arc].append((share, float(sizes[flow]) / rates[arc]))
-    return {"share": shares, "utilisation": list(map(weighted_sum, loads))}
+    arcs = range(len(view.network.rate))
+    flows = range(len(view.steps[0].flows.crossing_ids))
+    utilisation_of = dict(zip(model.capacity, utilisations, strict=True))
+    return {
+        "share": [model.shares.get((flow, arc), 0) for flow in flows for arc in arcs],
+        "utilisation": [utilisation_of.get(arc, 0) for arc in arcs],
+    }
 
 
 def mean_path_length(view: View, model: StepModel) -> Any:

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.evaluation.quantities import crossing_names
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Step
-from planner.models.flow_splitting.quantities import crossing_names
 from planner.models.flow_splitting.view import View
 from planner.solvers.engines.names import name_variables
 from planner.solvers.flow_splitting.formulation.steps import StepModel

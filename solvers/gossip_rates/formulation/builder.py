@@ -19,11 +19,11 @@ from scipy.sparse import eye_array
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import PlanWarning
 from planner.models.constraints.compilation import rules_of
+from planner.models.gossip_rates.evaluation.quantities import QUANTITIES
 from planner.models.gossip_rates.evaluation.slow_links import edge_scope, slow_sets, subgraph
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import NO_EDGES, RatesPlan
-from planner.models.gossip_rates.quantities import QUANTITIES
 from planner.models.gossip_rates.view import NetworkView
 from planner.models.topologies.labels import EdgeMapping
 from planner.models.topologies.naming import Naming

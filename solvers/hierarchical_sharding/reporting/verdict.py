@@ -12,6 +12,7 @@ from planner.models.base.evaluation import Evaluation
 from planner.models.hierarchical_sharding.costs.pareto import Points
 from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
+from planner.models.hierarchical_sharding.evaluation.quantities import ruled_view
 from planner.models.hierarchical_sharding.frameworks import peak_memory
 from planner.models.hierarchical_sharding.frameworks.rules import (
     FRAMEWORKS,
@@ -20,7 +21,6 @@ from planner.models.hierarchical_sharding.frameworks.rules import (
 )
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
-from planner.models.hierarchical_sharding.quantities import ruled_view
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
 

@@ -37,3 +37,4 @@
 # A repeater with one communication qubit can hold no reservation.
 - {set: {mode: reservations}, objective: falls}
 - {set: {mode: timetable}, objective: same, limited_by: {topology.length: 10 km, topology.communication_qubits: 2, 'workload.demands[6].rate': 75 Hz}, slow: true}
+- {set: {constraints: [{name: few, sum: admitted, at_most: 2}]}, objective: falls}

@@ -27,3 +27,4 @@
 - {set: {objective: fmmc}, objective: differs}
 - {set: {objective: fewest_messages}, objective: refused, says: Remove these limits}
 - {set: {objective: edge_selection}, objective: refused, says: max_rate}
+- {set: {constraints: [{name: cable, sum: rate, where: {worker: den}, at_most: 2 Hz}]}, objective: falls}

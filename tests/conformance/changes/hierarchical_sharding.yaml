@@ -43,3 +43,4 @@
 - {set: {objective: communication_time}, objective: falls}
 - {set: {precision.gradients: [16, 4], policy.frameworks: [fsdp2], training.node_size: 128}, objective: unused, says: single node}
 - {set: {policy.frameworks: [fsdp2]}, objective: same, limited_by: {job.framework: megatron}}
+- {set: {constraints: [{name: room, sum: memory, at_most: 30 GiB}]}, objective: rises}

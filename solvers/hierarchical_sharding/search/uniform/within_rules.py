@@ -13,10 +13,14 @@ from planner.models.constraints.compilation import rules_of
 from planner.models.constraints.rule import Rule
 from planner.models.hierarchical_sharding.costs.families import candidate_batches
 from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
+from planner.models.hierarchical_sharding.evaluation.quantities import (
+    QUANTITIES,
+    SHARDS,
+    within_memory_rules,
+)
 from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, vectors_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import UniformPlan
-from planner.models.hierarchical_sharding.quantities import QUANTITIES, SHARDS, within_memory_rules
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.conflict import Conflict, conflict_reason
 from planner.solvers.contract import Answer, Run
