@@ -40,7 +40,7 @@ def with_rule_violations(
     model: ProblemModel[Any], instance: Instance, plan: Plan, evaluation: Evaluation
 ) -> Evaluation:
     """Add the violated rules to an evaluation that has ignored them."""
-    broken = []
+    broken: list[Violation] = []
     for rule in rules_of(instance, model.quantities):
         broken += _violations(rule, rule.quantity.values(instance, plan, evaluation))
     if not broken:

@@ -129,7 +129,7 @@ def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
             code=UNMET,
             constraint=violation.constraint,
             where=violation.where,
-            message="The best plan without constraints violates it.",
+            message="The plan that was found without constraints violates it.",
         )
         for violation in violations
     )

@@ -46,7 +46,8 @@ def _arc_names(network: ArcNetwork, nodes: Sequence[str]) -> list[str]:
 
 def _link_columns(instance: FlowSplitting, arc: IntArray) -> dict[str, Column]:
     """Return the columns of cells that lie on the given arcs."""
-    topology, network = instance.topology, _network(instance)
+    network = _network(instance)
+    topology = instance.topology
     assert isinstance(topology, Graph)
     nodes = list(topology.node_names())
 
