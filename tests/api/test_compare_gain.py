@@ -171,8 +171,13 @@ def test_a_hard_cutoff_stops_a_method_without_a_plan_and_one_that_never_polls():
 
 def test_a_hard_cutoff_ends_the_attempts_with_weaker_defaults():
     stopped = SimpleNamespace(feasible_evaluation=None, is_defective=False, stopped_by="time")
+    stopped.answer = SimpleNamespace(baselines={})
     assert _ends_attempts(stopped, Budget(cutoff=10, is_hard_cutoff=True))
     assert not _ends_attempts(stopped, Budget(cutoff=10))
+
+    # If only `constraints` leave no plan, no default is weakened.
+    stopped.answer.baselines["without constraints"] = 1.0
+    assert _ends_attempts(stopped, Budget(cutoff=10))
 
 
 @pytest.mark.exhaustive
