@@ -144,3 +144,13 @@ def test_without_time_for_a_fit_the_answer_has_no_plan_and_says_why(monkeypatch)
     assert (result.status, result.stopped_by, result.plan) == ("unknown", "time", None)
     assert [reason.constraint for reason in result.why] == ["constraints[egress]"]
     assert pl.verify(result)
+
+
+def test_progress_shows_no_plan_that_breaks_a_rule():
+    values = []
+    instance = gossip(rule("rate", where=ACROSS, at_most=0.01))
+    result = pl.solve(
+        instance, time_limit=600, progress=lambda step, _: values.append(step.objective)
+    )
+    assert values
+    assert all(value is None or value <= result.value * (1 + 1e-6) for value in values)

@@ -83,8 +83,9 @@ def test_fractional_factors_and_limits_are_exact(mode):
     assert result.plan.demand.tolist() == [2, 3]
     assert result.baselines["without constraints"].objective.value == 15
 
-    rounded = quantum(rule("admitted", at_least=0.5, at_most=1.9), mode=mode)
-    assert pl.solve(rounded, workers=1).plan.demand.tolist() == [3]
+    lightest = rule("admitted", "lightest", where={"demand": "d0"}, at_least=0.5)
+    rounded = quantum(lightest, rule("admitted", at_most=1.9), mode=mode)
+    assert pl.solve(rounded, workers=1).plan.demand.tolist() == [0]
 
 
 @pytest.mark.exhaustive

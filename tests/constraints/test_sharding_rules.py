@@ -128,11 +128,14 @@ def test_a_named_method_and_a_previous_plan_are_checked(free, ruled):
     assert pl.solve(instance, previous=free).value == ruled.value
 
 
-def test_progress_shows_no_plan_that_breaks_a_rule(ruled):
-    values = []
-    instance = sharding(FILES, MEMORY)
-    pl.solve(instance, time_limit=600, progress=lambda step, _: values.append(step.objective))
-    assert all(value is None or value >= ruled.value for value in values)
+def test_the_advised_framework_keeps_within_a_rule_on_memory():
+    zero2 = pl.solve(sharding(), "zero2")
+    assert "peak in DeepSpeed" in str(zero2)  # Another framework needs less.
+
+    least = rule("memory", at_most=f"{math.ceil(zero2.metrics['memory'])} B")
+    ruled = pl.evaluate(sharding(least), zero2.plan)
+    assert not ruled.violations
+    assert "in Megatron-FSDP" in ruled.headline
 
 
 def test_exports_keep_to_the_rules(ruled):
