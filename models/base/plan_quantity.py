@@ -45,7 +45,7 @@ class PlanQuantity:
     the plan does not determine it."""
     is_integer: bool = False
     only_upper_limits: bool = False
-    """Whether it takes neither `at_least`, `equals` nor `terms`."""
+    """Whether it takes neither `at_least`, `equals` nor negative factors."""
     summed_only_by: str | None = None
     """If a sum of several entries has no meaning, the column that gives each its own row."""
     refuses: Callable[[Any, bool], tuple[str, str] | None] = lambda instance, is_homogeneous: None

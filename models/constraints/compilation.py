@@ -124,20 +124,32 @@ def _quantity(
         raise _unknown("quantity", constraint.sum, list(by_name), ("sum",))
     quantity = by_name[constraint.sum]
 
-    if quantity.only_upper_limits:
-        for field in ("at_least", "equals", "terms"):
-            if getattr(constraint, field) not in (None, ()):
-                message = f"`{quantity.name}` takes only an upper limit"
-                fix = f"Remove `{field}`, and give `at_most`."
-                raise _InvalidConstraintError("constraint-unsupported", (field,), message, fix)
+    _check_form(quantity, constraint)
+    return quantity
+
+
+def _check_form(quantity: PlanQuantity, constraint: Constraint) -> None:
+    """Refuse the limits and factors that a quantity does not take."""
+
+    def unsupported(place: Place, message: str, fix: str) -> _InvalidConstraintError:
+        return _InvalidConstraintError("constraint-unsupported", place, message, fix)
+
+    only_upper = f"`{quantity.name}` takes only an upper limit"
+    for field in ("at_least", "equals"):
+        if quantity.only_upper_limits and field in constraint.limits:
+            raise unsupported((field,), only_upper, f"Remove `{field}`, and give `at_most`.")
+
+    has_sums = quantity.columns and not quantity.summed_only_by
+    if constraint.terms and not has_sums:
+        raise unsupported(("terms",), f"`{quantity.name}` has no weighted sums", "Remove `terms`.")
 
     for index, term in enumerate(constraint.terms):
+        place = ("terms", index, "times")
+        if quantity.only_upper_limits and term.times < 0:
+            raise unsupported(place, only_upper, "Use only positive factors.")
         if quantity.is_integer and round(term.times, INTEGER_DECIMALS) != term.times:
             message = f"a factor on `{quantity.name}` has at most {INTEGER_DECIMALS} decimals"
-            fix = "Round it, or multiply all factors and limits by one number."
-            place = ("terms", index, "times")
-            raise _InvalidConstraintError("constraint-unsupported", place, message, fix)
-    return quantity
+            raise unsupported(place, message, "Round it, or scale all factors and limits alike.")
 
 
 def _limits(

@@ -104,6 +104,8 @@ ERRORS = [
     (sharding(rule("shards", at_most=8), policy={"mixed": True}), "sum", "`policy.mixed: false`"),
     (wan(rule("utilisation", where={"from": "n0"}, at_most=0.5)), "", "`for_each: link`"),
     (wan(rule("utilisation", for_each="link", at_most=80)), "at_most", "`80 %`"),
+    (wan(rule("share", terms=[{"times": -1}], at_most=0)), "terms[0].times", "positive factors"),
+    (sharding(rule("memory", terms=[{"times": 2}], at_most="9 GB")), "terms", "no weighted sums"),
     (wan(rule("share", at_most="1 GB")), "at_most", "not a share"),
     (wan(rule("share", at_most=0), splitting="equal"), "sum", "equal subflows"),
     (quantum(rule("admitted", terms=[{"times": 1 / 3}], at_most=1)), "terms[0].times", "decimals"),

@@ -137,3 +137,22 @@
       recomputation: [{name: none, activations: 1, forward: 0}, {name: full, activations: 0.1, forward: 1}]
       speedups: [{size: 2, factor: 1.1}]
   limits: {memory: 80 GB}
+
+- problem: gossip_rates
+  topology: {kind: family, family: cycle, size: 4}
+  constraints: [{name: none, sum: rate, terms: [{times: 2}, {times: -2}], equals: 0}]
+- problem: hierarchical_sharding
+  cluster: {base: dgx_h100, nodes: 1}
+  model: llama-3-8b
+  job: {sequence: 1024, global_batch: 8}
+  constraints: [{name: few, sum: shards, terms: [{times: 2}], at_most: 64}]
+- problem: flow_splitting
+  topology: {kind: graph, link_rate: 100G, links: [{a: x, b: y}]}
+  workload: {demands: [{from: x, to: y, rate: 1G}]}
+  constraints: [{name: short, sum: share, terms: [{times: 2}], at_most: 400 %}]
+- problem: entanglement_scheduling
+  mode: reservations
+  hardware: {capabilities: [{fidelity: 0.96, rate: 100 Hz}]}
+  topology: {links: [{a: x, b: y}]}
+  workload: {demands: [{from: x, to: y, min_fidelity: 0.7, rate: 2 Hz}]}
+  constraints: [{name: one, sum: admitted, terms: [{times: 2}], at_most: 2}]
