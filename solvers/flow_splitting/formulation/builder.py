@@ -14,6 +14,7 @@ from functools import partial
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.rounding import agrees
+from planner.models.constraints.fields import constraints_of
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
@@ -26,6 +27,7 @@ from planner.solvers.flow_splitting.common.answer import (
     simple_proofs,
 )
 from planner.solvers.flow_splitting.formulation.decoding import plan_of
+from planner.solvers.flow_splitting.formulation.graph_quantities import mean_path_length, quantities
 from planner.solvers.flow_splitting.formulation.names import (
     named_link_rows,
     named_shares,
@@ -89,6 +91,9 @@ def _build(instance: FlowSplitting) -> Formulation:
     variables = name_variables({"share": shares})
     variables |= named_times(view, models, lower_bounds, link_times)
 
+    # Only a graph with a single step takes `constraints`.
+    entries = quantities(view, models[0], link_times.values()) if constraints_of(instance) else {}
+
     markers = [(marker, 0.0) for marker, _ in limit.markers.values()]
 
     accuracy: Accuracy = "exact"
@@ -106,6 +111,8 @@ def _build(instance: FlowSplitting) -> Formulation:
         model=problem,
         variables=variables,
         constraints={"capacity": capacity_rows},
+        quantities=entries,
+        tie_break=lambda: mean_path_length(view, models[0]),
         data={"ends": ends},
         limits={"capacity": limit},
         warnings=partial(_hashing_warnings, instance.view),

@@ -12,6 +12,7 @@ from planner.models.base.evaluation import Evaluation
 from planner.models.hierarchical_sharding.costs.pareto import Points
 from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
+from planner.models.hierarchical_sharding.evaluation.quantities import ruled_view
 from planner.models.hierarchical_sharding.frameworks import peak_memory
 from planner.models.hierarchical_sharding.frameworks.rules import (
     FRAMEWORKS,
@@ -89,7 +90,7 @@ def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) 
 def _verdict(
     instance: HierarchicalSharding, framework: str, plan: ShardingPlan, evaluation: Evaluation
 ) -> Verdict:
-    view = instance.view
+    view = ruled_view(instance)
     original_time, original_memory = _costs(evaluation)
 
     # `shares_of` lists a plan as records (class of layers, number of layers, sharding).
