@@ -40,18 +40,17 @@ def expressible(framework: str, vectors: DegreeVectors, plans: PlanBatch, keep: 
 def pads_experts(
     framework: str, layers: Sequence[Layers], vectors: DegreeVectors, plans: PlanBatch
 ) -> Mask:
-    """Return the plans under which FSDP2 would pad stacked experts, as 8 to 32 on 32 shards.
+    """Return the plans whose secondary copy makes FSDP2 pad stacked experts, as 8 to 32 shards.
 
-    The export avoids that by cutting another dimension, but PyTorch 2.13 then has no secondary
-    copy in several shards.
+    With a secondary copy in several shards, PyTorch 2.13 cuts a weight only by expert. The padding
+    that other plans cannot avoid is priced in `peak_memory`.
     """
     is_padded = np.zeros(len(plans), dtype=bool)
     shards = vectors.product[plans.parameters]
     has_sharded_copy = (plans.secondary != plans.parameters) & (plans.secondary > 0)
     for layer in layers:
         if framework == "fsdp2" and layer.stacked_shape:
-            is_uneven = np.array(layer.stacked_shape)[:, None] % shards > 0  # (dimensions, plans)
-            is_padded |= is_uneven[0] & (has_sharded_copy | is_uneven.all(axis=0))
+            is_padded |= has_sharded_copy & (layer.stacked_shape[0] % shards > 0)
     return is_padded
 
 
@@ -275,7 +274,7 @@ def _share_refusal(view: View, framework: str, share: Share) -> str | None:
             return f"{framework} does not keep gathered parameters until the backward pass"
         return f"{framework} supports only {SUPPORTED_SHARDINGS[framework]}"
     if pads_experts(framework, [layer], vectors, plan)[0]:
-        return f"{framework} would pad the experts to a multiple of the number of shards"
+        return f"{framework} needs shards that divide the experts for a secondary copy"
 
     presets = [
         preset

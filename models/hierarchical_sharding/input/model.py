@@ -44,8 +44,8 @@ class LayerClass(Record):
     over the devices that hold the same experts. Classes with different degrees need `policy.mixed`.
     """
     stacked_shape: Shape | None = None
-    """Shape of a weight that stacks a layer's experts, which FSDP2's shards must divide. It is
-    derived for a `transformers` model."""
+    """Shape of a weight that stacks a layer's experts, which FSDP2 pads unless its shards divide
+    it. It is derived for a `transformers` model."""
 
 
 class Model(NamedRecord):

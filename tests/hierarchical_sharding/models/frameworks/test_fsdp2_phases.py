@@ -117,14 +117,22 @@ def test_only_a_sequence_that_fills_the_window_needs_a_mask():
 
 @pytest.mark.parametrize(
     ("gpus", "method", "is_padded"),
-    [(8, "zero3", False), (16, "zero3", False), (16, "hpz", True), (24, "zero3", True)],
+    [(8, "zero3", False), (16, "zero3", False), (16, "hpz", True), (24, "zero3", False)],
 )
-def test_fsdp2_gets_no_plan_that_pads_the_experts(gpus, method, is_padded):
+def test_fsdp2_gets_no_secondary_copy_that_pads_the_experts(gpus, method, is_padded):
     """Mixtral has 8 experts of 14,336 x 4,096, and no dimension is a multiple of 24."""
     instance = Trace("mixtral-8x7b", gpus, 1024, method, "1x1-full", gib=0).instance()
     plan = plan_of(instance.view, method)
     assert verdict(instance, "fsdp2", plan).expressible != is_padded
     assert verdict(instance, "fsdp2", pl.solve(instance).plan).expressible
+
+
+def test_padded_experts_are_priced_and_not_refused():
+    """On 160 shards, 128 experts are padded to 160. PyTorch then holds 55.3 GiB of live tensors."""
+    data = {"problem": "hierarchical_sharding", "model": "qwen3-235b"}
+    data |= {"cluster": {"base": "dgx_h100", "nodes": 20}, "policy": {"frameworks": ["fsdp2"]}}
+    result = pl.solve(data | {"job": {"sequence": 2048, "global_batch": 160}})
+    assert 1 <= result.metrics["memory"] / 2**30 / 55.3 <= 1.08
 
 
 @pytest.mark.exhaustive
@@ -148,3 +156,18 @@ def test_llama_70b_fits_on_64_gpus_of_40_gib_as_it_does_in_training():
     assert (
         "which Trainer's FSDP would reduce in 2 bytes" in dict(question_rows(instance))["assumed"]
     )
+
+
+def test_stored_data_without_the_shape_of_the_experts_is_judged_with_it():
+    today = Trace("mixtral-8x7b", 24, 1024, "zero3", "1x1-full", gib=0).instance()
+    data = today.data()
+    for layer in data["model"]["classes"]:
+        layer.pop("stacked_shape", None)
+    stored = pl.load(data)
+
+    plan = plan_of(today.view, "zero3")
+    unpadded, padded, judged = (
+        pl.evaluate(each, plan).metrics["memory"]
+        for each in (stored, today, stored._with_activations_of(today))
+    )
+    assert judged == padded > 2 * unpadded
