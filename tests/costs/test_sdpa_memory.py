@@ -112,3 +112,18 @@ def test_a_file_that_names_no_kernel_for_a_model_without_sdpa_holds_the_scores(
 
     current = pl.diagnose(path, "H200:1", define={"program": "TRL"}).current
     assert 1 <= current.metrics["peak_memory"] / 2**30 / traced_gib <= 1.04
+
+
+@pytest.mark.exhaustive
+def test_llama_factory_runs_gemma_2_without_scores_only_with_fa2(tmp_path):
+    settings = {"model_name_or_path": "google/gemma-2-9b", "stage": "sft", "template": "gemma"}
+    settings |= {"finetuning_type": "lora", "cutoff_len": 2048, "bf16": True}
+    path = tmp_path / "sft.yaml"
+    path.write_text(yaml.safe_dump(settings | {"per_device_train_batch_size": 1}))
+    advice = pl.diagnose(path, "H100:8").recommended
+    edits = {change.name: yaml.safe_load(change.new) for change in advice.changes}
+    assert edits["flash_attn"] == "fa2"
+
+    path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | edits))
+    edited = pl.diagnose(path, "H100:8").current
+    assert edited.metrics["peak_memory"] == pytest.approx(advice.result.metrics["peak_memory"])

@@ -20,6 +20,7 @@ from planner.formats.frameworks.huggingface.layout import (
 from planner.formats.frameworks.huggingface.model import attention_kernel, lora_settings
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings
 from planner.models.base.errors import refuse
+from planner.models.costs.activations.sdpa import supports_sdpa
 from planner.models.costs.layout import Layout
 
 _LORA_ROLES = ("rank", "targets", "target_parameters", "trained_modules")
@@ -41,6 +42,7 @@ def feature_edits(settings: Settings, file_layout: Layout, setup: Setup) -> Edit
     # The table's values may be placeholders for what depends on the job.
     placeholders = {
         "{kernel}": attention_kernel(setup.model),
+        "{auto_or_fa2}": "auto" if supports_sdpa(setup.model) else "fa2",
         "{dtype}": DTYPES[settings.precision],
     }
     return {name: placeholders.get(str(value), value) for name, value in edits.items()}
