@@ -153,6 +153,10 @@ class _Objective(pulp.LpAffineExpression):
         self._problem = problem
         self._number = problem.objectives_set
 
+    def __copy__(self) -> Any:
+        """Return an ordinary expression, whose edits do not reach the problem."""
+        return self.copy()
+
     def is_objective_of(self, problem: "Problem") -> bool:
         """Return whether this is a problem's current objective."""
         return problem is self._problem and self._number == problem.objectives_set

@@ -1,5 +1,6 @@
 """An edit of a formulation takes effect, and a variable of another formulation is refused."""
 
+import copy
 import operator
 
 import pytest
@@ -34,6 +35,13 @@ MIXES = {
 
 def terms_of(expression):
     return {variable.name: coefficient for variable, coefficient in expression.items()}
+
+
+def test_an_edit_of_a_copied_objective_leaves_the_problem_alone():
+    problem, x, _ = cover()
+    copied = copy.copy(problem.objective)
+    copied += 4 * x
+    assert terms_of(problem.objective) == {"x": 1, "y": 2}
 
 
 @pytest.mark.parametrize("edit", EDITS)
