@@ -155,3 +155,12 @@ def test_the_data_has_the_field_only_if_it_is_used_and_loads_again():
         assert pl.load(instance.data()) == instance
     assert broken(pl.evaluate(ruled, np.full(8, 0.25)))
     assert not broken(pl.evaluate(switched_off, np.full(8, 0.25)))
+
+
+def test_a_stray_column_in_a_table_of_rules_is_an_error(tmp_path):
+    """Without `where.`, the rule would silently hold for the sum over all states."""
+    (tmp_path / "rules.csv").write_text("name,sum,state,at_most\nfiles,shards,optimizer,4\n")
+    data = {"problem": "hierarchical_sharding", "cluster": "H100:8", "model": "llama-3-8b"}
+    data |= {"job": {"sequence": 1024, "global_batch": 8}, "constraints": {"file": "rules.csv"}}
+    with pytest.raises(pl.InputError, match=r"rules\.csv:2: .*no field `state`"):
+        pl.load(data, folder=tmp_path)

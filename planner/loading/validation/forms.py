@@ -268,6 +268,9 @@ class Reading:
 
         `what` is their name in the note, such as "column".
         """
+        if "where" in form.fields:  # Ignoring a column would widen a constraint to all labels.
+            return set(keys)
+
         field_of = {key: form.field_for(key) or form.capability.field_for(key) for key in keys}
         if {"fidelity", "min_fidelity"} <= field_of.keys():
             # Alone, `fidelity` means `min_fidelity`. Beside it, it is an achieved value.
