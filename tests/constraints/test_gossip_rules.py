@@ -154,3 +154,22 @@ def test_progress_shows_no_plan_that_breaks_a_rule():
     )
     assert values
     assert all(value is None or value <= result.value * (1 + 1e-6) for value in values)
+
+
+def test_a_banned_link_is_as_good_as_a_missing_one():
+    """Accelerated gossip sets its momentum by every kept link, even by one without a rate."""
+    ban = rule("rate", where={"worker": "us0", "peer": "us1"}, at_most=0)
+    banned = gossip(ban, objective="gradient_rate")
+    missing = gossip(objective="gradient_rate")
+    missing["topology"]["edges"].remove(["us0", "us1"])
+    result = pl.solve(banned)
+    assert list(result.plan.dropped) == [0]
+    assert result.value == pytest.approx(pl.solve(missing).value, rel=1e-3)
+
+
+@pytest.mark.exhaustive
+def test_the_headline_advises_no_weights_that_ignore_a_rule():
+    limit = rule("weight", where={"worker": "nyc"}, at_most=0.2)
+    changes = {"algorithm": "dsgd", "constraints": [limit]}
+    result = pl.solve(pl.new("gossip_rates"), overrides=changes)
+    assert result.headline.startswith("Average over all 14 links")

@@ -23,6 +23,7 @@ from planner.models.gossip_rates.evaluation.quantities import QUANTITIES
 from planner.models.gossip_rates.evaluation.slow_links import edge_scope, slow_sets, subgraph
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.matrices import components
 from planner.models.gossip_rates.plan import NO_EDGES, RatesPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.models.topologies.labels import EdgeMapping
@@ -82,6 +83,7 @@ def _build(
 ) -> Formulation:
     """Return the model of an instance; with `every_edge`, it keeps the slow links too."""
     dropped = NO_EDGES if every_edge else _links_to_drop(search, instance)
+    dropped = _with_banned_links(instance, dropped)
     view = subgraph(instance.view, dropped)  # Edges keep their numbers; dropped ones are unusable.
     program = sdp.build(view)
 
@@ -136,6 +138,25 @@ def _links_to_drop(search: Search, instance: GossipRates) -> IntArray:
     if not slow_sets(instance.view):  # No link is a candidate.
         return NO_EDGES
     return cast("RatesPlan", search(instance, Run()).plan).dropped
+
+
+def _with_banned_links(instance: GossipRates, dropped: IntArray) -> IntArray:
+    """Add the links that `constraints` hold at a rate of 0, since a kept one limits the momentum.
+
+    They stay if the others do not connect the workers, so that the model shows that conflict.
+    """
+    view = instance.view
+    is_banned = np.zeros(view.edges, dtype=bool)
+    for rule in rules_of(instance, QUANTITIES):
+        if rule.upper == 0 and (rule.matrix.data > 0).all():
+            is_banned[rule.matrix.indices] = True
+    is_banned &= view.usable & (view.min_rate == 0)
+    if not is_banned.any() or not _depends_on_kept_edges(view):
+        return dropped
+
+    with_banned = np.union1d(dropped, np.flatnonzero(is_banned))
+    is_cut = components(view.nodes, view.ends[subgraph(view, with_banned).usable]).any()
+    return dropped if is_cut else with_banned
 
 
 def _has_relative_rates(view: NetworkView) -> bool:
