@@ -31,9 +31,11 @@ from planner.models.flow_splitting.plans.hashing import hashes_any_flow
 
 LAST_JOB_ERROR, OTHER_JOB_ERROR = 0.01, 0.015
 """The relative standard errors at which sampling ends."""
-MIN_SAMPLES, MAX_SAMPLES = 4, 64
+MIN_SAMPLES, MAX_SAMPLES = 12, 64
 MIN_CHEAP_SAMPLES, CHEAP_WORK = 24, 500_000
 """A few samples may all lack a rare collision, so this many are drawn within this much work."""
+SAMPLES_ALONE = 4
+"""The samples in which each job is also replayed alone."""
 MAX_WORK = 7_000_000
 """The work after which no further sample is drawn, in the unit of `FluidSimulation.work`."""
 DRAWING_WORK = 3
@@ -144,7 +146,7 @@ def replay_samples(
         phase_ends.append(_phase_ends(step, simulation))
         work += simulation.work
         is_exact &= simulation.is_exact
-        if also_alone and len(jobs) > 1 and len(times_alone) < MIN_SAMPLES:
+        if also_alone and len(jobs) > 1 and len(times_alone) < SAMPLES_ALONE:
             times_alone.append([_phase_ends(step, simulation, job).max() for job in jobs])
 
         times = np.array(phase_ends)[:, last_phases]

@@ -44,13 +44,15 @@ SLOW = 1.01
 MAX_SMALL_FLOWS = 300
 """Flows of a group up to which even a smaller gain is sought for the last job."""
 MAX_JOINT_FLOWS = 50_000
-"""Flows of a group up to which all phases are also routed together."""
+"""Flows of a group up to which its phases are always routed together, and by the baselines."""
+LARGE_GAP = 1.15
+"""A larger group is routed together if its last job exceeds every bound by this factor."""
 ROUND_WORK = 15_000_000
 """The work of the moves from one plan, in the unit of `PhaseBalance.work`."""
 MAX_ROUNDS, BALANCED_FLOWS = 12, 20_000
 """The most rounds of moves, and the flows of all rounds together."""
 OWN_SECONDS, JOINT_SECONDS = 20.0, 1.5
-"""Time after which the method for one job, or one for all phases together, is cut off."""
+"""Time after which a method is cut off: for one job or a large group, and for any other group."""
 METHOD_SHARE = 0.25
 """The share of the remaining time limit that either may take."""
 
@@ -157,8 +159,13 @@ class GroupSearch:
             yield self._if_valid(spread_phases(view, by_flow=False))
         yield self._if_valid(spread_phases(view, by_flow=True))
 
-        if len(self._step.traffic) <= MAX_JOINT_FLOWS:
-            if len(self.group.jobs) > 1 and not self._has_joint_plan:
+        lacks_joint_plan = len(self.group.jobs) > 1 and not self._has_joint_plan
+        if len(self._step.traffic) > MAX_JOINT_FLOWS:
+            bound = max(self._bound, self._job_bounds.max())
+            if lacks_joint_plan and self.last_end > LARGE_GAP * bound:
+                yield self._joint_plan(view, OWN_SECONDS)
+        else:
+            if lacks_joint_plan:
                 yield self._joint_plan(view, JOINT_SECONDS)
             for baseline in baselines:
                 answer = self._solve_within(JOINT_SECONDS, baseline, self._instance, self._run)
