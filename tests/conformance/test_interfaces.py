@@ -59,7 +59,7 @@ QUESTIONS = {
     "no_memory": Question(NO_MEMORY, {"job.global_batch": 4}, "job.offload=optimizer"),
     "no_launch": Question(job("gemma-3-1b"), {"job.sequence": 1024}, "job.framework=transformers"),
     "sharding": Question(
-        job("llama-3-8b", gpus=2) | {"problem": "hierarchical_sharding"},
+        job("qwen3-14b", gpus=2) | {"problem": "hierarchical_sharding"},
         {"job.sequence": 8192},
         "It fits",
     ),
