@@ -122,3 +122,12 @@ def test_an_approximate_replay_never_ends_before_the_busiest_link(monkeypatch):
     instance = load(job("a", 1, (0, 1)), job("b", 7, (8, 9)))
     evaluation = evaluate(instance, ExplicitPlan(step=[], flow=[], spine=[], size=[]))
     assert evaluation.objective.value == 7
+
+
+def test_a_few_equal_samples_do_not_end_the_sampling(monkeypatch):
+    """The fifth may be the first with a collision."""
+    monkeypatch.setattr(job_replay, "CHEAP_WORK", 0)
+    instance = load(job("a", 1, (0, 4)), routes="per_target_or_ecmp")
+    replay = job_replay.replay_group(instance, all_hashed(instance.view, 1))
+    assert len(set(replay.times.flat)) == 1
+    assert len(replay.times) >= 12

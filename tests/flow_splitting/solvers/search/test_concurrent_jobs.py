@@ -12,6 +12,7 @@ import planner as pl
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.methods import METHODS, solve_jobs, solve_with_fewest_changes
+from planner.solvers.flow_splitting.search.jobs import group_search
 from planner.solvers.flow_splitting.search.jobs.candidates import spread_phases
 from planner.solvers.flow_splitting.search.jobs.method import report_initial_plan
 from planner.solvers.flow_splitting.search.jobs.replays import Replays
@@ -274,3 +275,13 @@ def test_the_program_of_jobs_is_a_relaxation_whose_result_is_replayed(tmp_path):
     result = pl.formulate(instance).solve()
     assert result.value == max(result.metrics["job_times"])
     assert result.bound <= result.metrics["paced_time"] * (1 + 1e-9)
+
+
+def test_a_large_group_is_routed_together_only_if_it_is_far_from_its_bound(monkeypatch):
+    monkeypatch.setattr(group_search, "MAX_JOINT_FLOWS", 0)
+    monkeypatch.setattr(group_search, "MAX_ROUNDS", 1)
+    instance = pl.load(concurrent_jobs(9))._completed()
+    far = pl.evaluate(instance, solve_jobs(instance, Run()).plan).value
+
+    monkeypatch.setattr(group_search, "LARGE_GAP", 100)
+    assert far < 0.9 * pl.evaluate(instance, solve_jobs(instance, Run()).plan).value
