@@ -30,7 +30,7 @@ def diagnosed(folder, command):
 
 def kernel_edits(found):
     changes = found.recommended.changes if found.recommended else ()
-    return [each.name for each in changes if each.new == "flex_attention"]
+    return [each.name for each in changes if each.new in ("flex_attention", "flash_attention_2")]
 
 
 @pytest.mark.exhaustive
@@ -40,11 +40,12 @@ def kernel_edits(found):
         (TRL, ["--attn_implementation"]),
         (SWIFT, ["--attn_impl"]),
         (f"{TRL} --attn_implementation kernels-community/vllm-flash-attn3", []),
-        (TRL.replace("openai/gpt-oss-20b", "google/gemma-2-9b"), []),
+        (TRL.replace("openai/gpt-oss-20b", "google/gemma-2-9b"), ["--attn_implementation"]),
+        (TRL.replace("openai/gpt-oss-20b", "Qwen/Qwen3-8B"), []),
         (FACTORY, []),
     ],
 )
-def test_attention_sinks_need_a_named_kernel(tmp_path, command, names):
+def test_sinks_and_soft_caps_need_a_named_kernel(tmp_path, command, names):
     found = diagnosed(tmp_path, command)
     assert kernel_edits(found) == names
     assert ("it runs eager attention" in " ".join(str(found).split())) == bool(names)
@@ -65,7 +66,8 @@ def test_a_local_model_with_sinks_runs_eager_attention_too(tmp_path):
 def test_a_program_may_name_the_kernel(tmp_path, kernel, edits):
     code = f"AutoModelForCausalLM.from_pretrained(name, dtype='auto', attn_implementation={kernel})"
     (tmp_path / "own.py").write_text(code)
-    assert len(kernel_edits(diagnosed(tmp_path, OWN))) == edits
+    too_long_for_eager = OWN.replace("2048", "4096")
+    assert len(kernel_edits(diagnosed(tmp_path, too_long_for_eager))) == edits
 
 
 @pytest.mark.parametrize(
