@@ -1,5 +1,7 @@
 """Rules on gossip rates and weights, against an SDP that is written here."""
 
+import warnings
+
 import numpy as np
 import pytest
 from repeats import repeated
@@ -31,7 +33,9 @@ def best_connectivity(constraints_on):
     rate, connectivity = cp.Variable(len(EDGES), nonneg=True), cp.Variable()
     laplacian = incidence @ cp.diag(rate) @ incidence.T
     rows = [laplacian >> connectivity * (np.eye(6) - 1 / 6), abs(incidence) @ rate <= 1]
-    cp.Problem(cp.Maximize(connectivity), rows + constraints_on(rate)).solve("CLARABEL")
+    with warnings.catch_warnings():  # The caller's comparison shows whether it is accurate enough.
+        warnings.filterwarnings("ignore", "Solution may be inaccurate")
+        cp.Problem(cp.Maximize(connectivity), rows + constraints_on(rate)).solve("CLARABEL")
     return connectivity.value
 
 
@@ -173,3 +177,18 @@ def test_the_headline_advises_no_weights_that_ignore_a_rule():
     changes = {"algorithm": "dsgd", "constraints": [limit]}
     result = pl.solve(pl.new("gossip_rates"), overrides=changes)
     assert result.headline.startswith("Average over all 14 links")
+
+
+@pytest.mark.exhaustive
+def test_links_that_only_balance_each_other_are_not_banned():
+    terms = [{"where": {"worker": "us0", "peer": "us1"}}]
+    terms.append({"where": {"worker": "us0", "peer": "eu0"}, "times": -0.1})
+    result = pl.solve(gossip(rule("rate", terms=terms, at_most=0), objective="gradient_rate"))
+    assert result.method == "formulation"
+    assert not len(result.plan.dropped)
+
+
+@pytest.mark.exhaustive
+def test_a_ban_that_cuts_the_network_is_infeasible():
+    instance = gossip(rule("rate", where=ACROSS, at_most=0), objective="gradient_rate")
+    assert pl.solve(instance).status == "infeasible"

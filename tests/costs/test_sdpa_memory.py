@@ -127,3 +127,19 @@ def test_llama_factory_runs_gemma_2_without_scores_only_with_fa2(tmp_path):
     path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | edits))
     edited = pl.diagnose(path, "H100:8").current
     assert edited.metrics["peak_memory"] == pytest.approx(advice.result.metrics["peak_memory"])
+
+
+def test_a_softmax_with_sinks_has_the_format_of_the_weights():
+    """It saves 2 bytes per score in bf16, and in 32 bits also a copy for the next product."""
+
+    def quadratic_bytes(**job):
+        job |= {"model": "gpt-oss-20b", "gpu": "H100", "flash_attention": False}
+        short, long = (
+            evaluated(sequence=tokens, adapter={"rank": 8}, **job).metrics["memory_activations"]
+            for tokens in (32768, 65536)
+        )
+        return (long - 2 * short) / (64 * 2 * 32768**2)
+
+    # All 24 layers save their scores, and one holds three tensors in its backward pass.
+    assert quadratic_bytes() == pytest.approx(23 * 2 + 3 * 2, rel=0.01)
+    assert quadratic_bytes(wide_frozen_weights=True) == pytest.approx(23 * 6 + 3 * 4, rel=0.01)
