@@ -1,7 +1,5 @@
 """Rules on gossip rates and weights, against an SDP that is written here."""
 
-import warnings
-
 import numpy as np
 import pytest
 from repeats import repeated
@@ -32,10 +30,9 @@ def best_connectivity(constraints_on):
     incidence = np.array([[(node == a) - (node == b) for a, b in EDGES] for node in NODES])
     rate, connectivity = cp.Variable(len(EDGES), nonneg=True), cp.Variable()
     laplacian = incidence @ cp.diag(rate) @ incidence.T
-    rows = [laplacian >> connectivity * (np.eye(6) - 1 / 6), abs(incidence) @ rate <= 1]
-    with warnings.catch_warnings():  # The caller's comparison shows whether it is accurate enough.
-        warnings.filterwarnings("ignore", "Solution may be inaccurate")
-        cp.Problem(cp.Maximize(connectivity), rows + constraints_on(rate)).solve("CLARABEL")
+    # Adding the mean lifts the zero eigenvalue, so that the cone has an interior point.
+    rows = [laplacian + 1 / 6 >> connectivity * (np.eye(6) - 1 / 6), abs(incidence) @ rate <= 1]
+    cp.Problem(cp.Maximize(connectivity), rows + constraints_on(rate)).solve("CLARABEL")
     return connectivity.value
 
 
