@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from planner.models.base.evaluation import Reason
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.engines.outcome import Outcome, Status
-from planner.solvers.engines.snapshots import row_key
 from planner.solvers.headline import joined
+from planner.solvers.libraries.interface import ModellingLibrary
 
 # The meaning of each reason code, and an example.
 REASONS = {
@@ -44,7 +44,7 @@ class Conflict(NamedTuple):
 
 
 def find_conflict(
-    library: str,
+    library: ModellingLibrary,
     model: Any,
     added: Mapping[str, Sequence[Any]],
     solve: Callable[[Any, Run], Outcome],
@@ -55,11 +55,11 @@ def find_conflict(
     Parameters
     ----------
     library, model
-        The infeasible model, and its library: `pulp`, `cvxpy` or `cpsat`. Only copies are solved.
+        The infeasible model, and its library. Only copies are solved.
     added
         The constraints that the user added to the model, by label.
     solve
-        Solves a model within the limits of a run. For PuLP, it gets a `RowSubset`.
+        Solves a copy from `without_rows` within the limits of a run.
     run
         Limits the whole search. If it stops the search, the conflict may not be minimal.
     """
@@ -76,7 +76,7 @@ def find_conflict(
 
             block = set(candidates[start : start + block_size])
             remaining = [label for label in labels if label not in block]
-            reduced = _without(library, model, _rows_outside(library, added, remaining))
+            reduced = library.without_rows(model, _rows_outside(library, added, remaining))
             outcome = solve(reduced, run.part(_TEST_SHARE))
 
             if outcome.status is Status.INFEASIBLE:
@@ -92,33 +92,11 @@ def find_conflict(
 
 
 def _rows_outside(
-    library: str, added: Mapping[str, Sequence[Any]], labels: Sequence[str]
+    library: ModellingLibrary, added: Mapping[str, Sequence[Any]], labels: Sequence[str]
 ) -> list[Any]:
     """Return the added rows that belong to none of `labels`; a row may have several labels."""
-    labelled = {row_key(library, row) for label in labels for row in added[label]}
-    return [row for rows in added.values() for row in rows if row_key(library, row) not in labelled]
-
-
-def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
-    """Return a copy of a model without `rows`, and if possible without its objective."""
-    if library == "cpsat":
-        copy = model.clone()
-        copy.clear_objective()
-        # Rows are replaced by empty constraints, so that the others keep their indices.
-        for row in rows:
-            constraint = copy.proto.constraints[row.index]
-            constraint.copy_from(type(constraint)())
-        return copy
-
-    dropped = {row_key(library, row) for row in rows}
-    if library == "cvxpy":  # The objective stays, since its domain is a constraint too.
-        constraints = [row for row in model.constraints if id(row) not in dropped]
-        return type(model)(model.objective, constraints)
-
-    # What remains is PuLP.
-    from planner.solvers.engines.pulp_model import RowSubset
-
-    return RowSubset(model, (row for row in model.constraints() if row.id not in dropped))
+    labelled = {library.row_key(row) for label in labels for row in added[label]}
+    return [row for rows in added.values() for row in rows if library.row_key(row) not in labelled]
 
 
 def conflict_reason(conflict: Conflict, field: str = "add") -> Reason:

@@ -15,7 +15,7 @@ solution method. Nothing here imports a solver.
 
 import math
 import pkgutil
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal, NamedTuple, Protocol
@@ -25,8 +25,10 @@ from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.keyed import keyed
 from planner.solvers.engines.outcome import Outcome
-from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.engines.versions import LINEAR_BACKENDS
+from planner.solvers.formulation_start import Agreement, Fit
+from planner.solvers.libraries import library_named
+from planner.solvers.libraries.interface import Assignment, ModellingLibrary, Solve
 from planner.solvers.method import Method
 from planner.solvers.run import Run
 
@@ -34,8 +36,6 @@ Library = Literal["pulp", "cvxpy", "cpsat"]
 Accuracy = Literal["exact", "restriction", "relaxation", "approximation"]
 Change = Literal["constraints", "objective"] | None
 """What a user has changed in a model. `objective` includes the case that both were changed."""
-Assignment = list[tuple[Any, Any]]
-"""Some variables of a model, each with a value."""
 
 MOST_VARIABLES = 200_000
 """The largest number of variables for which a PuLP model is built."""
@@ -53,22 +53,6 @@ BACKENDS = {"pulp": LINEAR_BACKENDS, "cvxpy": ("clarabel", "scs"), "cpsat": ("cp
 """The solvers of each library's models, the default first."""
 BUILT_IN = "newton"
 """The name of a model's `BuiltInSolver`."""
-
-_READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
-
-
-class Agreement(NamedTuple):
-    """A linear objective that is higher the closer a solution is to a given plan.
-
-    Maximising it turns that plan into a MIP start.
-    """
-
-    weights: list[tuple[Any, int]]
-    """Each variable that decides the plan, with its coefficient in this objective."""
-    cost_rows: Set[str]
-    """The names of the rows that serve only to compute the model's own objective.
-
-    They exclude no plan, so they are dropped while the agreement is maximised."""
 
 
 class Limit(NamedTuple):
@@ -148,12 +132,10 @@ class Formulation:
     Its argument is the plan of the changed model, or `None` if there is none."""
     _assignment: Callable[[Any], Assignment] = lambda plan: []
     """Returns a plan's values of the variables that users constrain, as far as it has them."""
-    _neighbourhoods: Callable[[Any, Sequence[Any]], Iterable[Assignment]] | None = None
-    """Given a plan and the added rows that it may violate, yields ever fewer variables to fix."""
-    _fit: Callable[[Any, Any, Run], Outcome] | None = None
-    """Solves a `model` that has only the user's rows, as `_fit(engine, model, run)`."""
-    _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
-    """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
+    _fit: Fit | None = None
+    """Finds the first solution of an integer model, from a plan that may violate added rows."""
+    _solve_partial: Callable[[Solve, Any, Run], Outcome] | None = None
+    """Completes and solves a `model` that has only the user's rows, with the given solver."""
     _built_in: BuiltInSolver | None = None
     _scs_options: Mapping[str, Any] | None = None
     """Settings with which SCS is tried first, before its defaults."""
@@ -182,8 +164,16 @@ class Formulation:
             If there are no values, or they are not a solution of the model.
 
         """
-        read_values = _READERS[self.library]
-        return self.decode(read_values(self.model, solution))
+        return self.decode(self._library.read_values(self.model, solution))
+
+    @property
+    def _library(self) -> ModellingLibrary:
+        return library_named(self.library)
+
+    def _add_row(self, row: Any, label: str) -> Any:
+        """Add a row of the library, and return it as the model holds it."""
+        self.model, row = self._library.add_row(self.model, row, label)
+        return row
 
     def __repr__(self) -> str:
         """Return the library, the objective, the scope, and each family with its first key."""
@@ -198,6 +188,13 @@ class Formulation:
 
         lines = (f"  {label:<12} {text}" for label, text in rows)
         return "\n".join([f"Formulation ({self.library}, {self.accuracy})", *lines])
+
+
+def is_integer(formulation: Formulation) -> bool:
+    """Return whether a model has integer variables, or gets them when it is completed."""
+    if formulation._solve_partial is not None:
+        return True
+    return formulation._library.is_integer(formulation.model)
 
 
 def _family_summary(name: str, family: Any) -> str:

@@ -8,7 +8,6 @@ import numpy as np
 
 from planner.models.base.keyed import Keyed
 from planner.models.constraints.rule import INTEGER_DECIMALS, Rule
-from planner.solvers.added_constraints import add_row, as_constraint
 from planner.solvers.formulation import Formulation
 
 _LARGEST_INTEGER = 2**60
@@ -27,8 +26,8 @@ def add_rules(formulation: Formulation, rules: Sequence[Rule]) -> dict[str, list
         family = formulation.constraints[rule.path if is_taken else rule.name] = Keyed()
         rows = []
         for key, inequality in _inequalities(formulation, rule):
-            row = as_constraint(formulation.library, inequality)
-            family[key] = add_row(formulation, row, rule.name)
+            row = formulation._library.as_row(inequality)
+            family[key] = formulation._add_row(row, rule.name)
             rows.append(family[key])
         rows_by_name[rule.name] = rows
     return rows_by_name
@@ -38,12 +37,14 @@ def _inequalities(formulation: Formulation, rule: Rule) -> Iterator[tuple[tuple[
     """Yield the key and the library's constraint for each finite limit of each row."""
     entries = formulation.quantities[rule.quantity.name]
     matrix, lower, upper = rule.matrix, rule.lower, rule.upper
-    if formulation.library == "cpsat":
+    library = formulation._library
+    if library.has_integer_rows:
         matrix, lower, upper = _in_integers(rule)
 
     for row in range(matrix.shape[0]):
         terms = slice(*matrix.indptr[row : row + 2])
-        total = _weighted_sum(formulation, entries, matrix.indices[terms], matrix.data[terms])
+        chosen = matrix.indices[terms]
+        total = library.weighted_sum(entries, chosen, matrix.data[terms]) if len(chosen) else 0
         labels = rule.labels(row)
         if lower == upper:
             yield (*labels, "equals"), total == lower
@@ -53,23 +54,6 @@ def _inequalities(formulation: Formulation, rule: Rule) -> Iterator[tuple[tuple[
             yield (*labels, "at_least"), total >= lower
         if math.isfinite(upper):
             yield (*labels, "at_most"), total <= upper
-
-
-def _weighted_sum(formulation: Formulation, entries: Any, chosen: Any, factors: Any) -> Any:
-    """Return the expression sum_i factors[i] * entries[chosen[i]]."""
-    if not len(chosen):
-        return 0
-    if formulation.library == "cvxpy":
-        return factors @ entries[chosen]
-
-    pairs = zip(chosen.tolist(), factors.tolist(), strict=True)
-    terms = [factor * entries[entry] for entry, factor in pairs]
-    if formulation.library == "cpsat":
-        return sum(terms)
-
-    import pulp
-
-    return pulp.lpSum(terms)
 
 
 def _in_integers(rule: Rule) -> tuple[Any, float, float]:

@@ -28,8 +28,8 @@ from planner.solvers.by_formulation import conflict_in, solve_model
 from planner.solvers.conflict import conflict_reason
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Outcome, Status
-from planner.solvers.formulation import Builder, Formulation
-from planner.solvers.formulation_start import Start, is_integer
+from planner.solvers.formulation import Builder, Formulation, is_integer
+from planner.solvers.formulation_start import Start
 from planner.solvers.rule_rows import add_rules
 from planner.solvers.shadow_prices import prices, why_no_prices
 
@@ -81,8 +81,7 @@ def _solved(
     rules = rules_of(instance, model.quantities)
     rows = add_rules(formulation, rules)
     unmet_rows = [row for rule in rules if rule.path in violated for row in rows[rule.name]]
-    if formulation.library == "cpsat":  # Only its protocol buffers list a row's variables.
-        unmet_rows = [formulation.model.proto.constraints[row.index] for row in unmet_rows]
+    unmet_rows = [formulation._library.as_listed(formulation.model, row) for row in unmet_rows]
 
     outcomes: list[Outcome] = []
     evaluate = partial(evaluate_plan, model, instance)

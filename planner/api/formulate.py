@@ -36,10 +36,7 @@ from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
 from planner.results.wording import GIVEN
 from planner.solvers.contract import Answer, Run
-from planner.solvers.engines.ownership import claim_variables
-from planner.solvers.engines.snapshots import snapshot
 from planner.solvers.formulation import Builder
-from planner.solvers.shadow_prices import rows_of
 
 log = logging.getLogger(__name__)
 
@@ -132,15 +129,15 @@ def formulate(
         for warning in built.warnings(None):
             log.warning("%s", warning.message)
 
-    claim_variables(built.library, built.model)
+    built._library.claim_variables(built.model)
 
     # Record the model as it was built, so that `Formulation.solve` can tell what the user changes.
     origin = Origin(
         instance=loaded,
         builder=builder,
         base=base,
-        snapshot=snapshot(built.library, built.model),
-        rows=rows_of(built),
+        snapshot=built._library.snapshot(built.model),
+        rows=built._library.rows(built.model),
         model=built.model,
     )
     attributes = {field.name: getattr(built, field.name) for field in fields(built)}

@@ -9,6 +9,11 @@ from typing import Any
 _MAX_NAME_LENGTH = 90
 """Characters before a suffix; PuLP's own LP writer accepts 100."""
 _MAX_KEY_LENGTH = 40
+FOREIGN_VARIABLE = (
+    "a variable belongs to another formulation. Each call of `formulate` makes new variables, so "
+    "take them all from the `variables` of one formulation."
+)
+"""The error for a constraint that mixes two models."""
 
 
 def name_variables(families: Mapping[str, Any], text: Callable[[Any], str] = str) -> dict[str, Any]:

@@ -20,8 +20,7 @@ import numpy as np
 
 from planner.models.base.errors import CapabilityError
 from planner.solvers.engines import cp_model
-from planner.solvers.engines.names import name_of
-from planner.solvers.engines.ownership import FOREIGN_VARIABLE
+from planner.solvers.engines.names import FOREIGN_VARIABLE, name_of
 
 _DRIVER_MODULES = (
     "clarabel",

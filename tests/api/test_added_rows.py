@@ -8,8 +8,8 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.solvers.added_constraints import first_violation
 from planner.solvers.engines import scaling
+from planner.solvers.libraries import library_named
 
 BACKENDS = ("highs", "ortools", "cbc")
 GOSSIP = {"problem": "gossip_rates", "topology": nx.cycle_graph(4), "budget": {"total": 4}}
@@ -94,7 +94,7 @@ def test_linear_rows_are_checked_alike_in_any_unit(constraint, amount, factor):
     switch = model.add_variable("switch", cat="Binary")
     half.varValue, noise.varValue, switch.varValue = 0.5, 1e-11, 1e-7
 
-    _, found = first_violation("pulp", [constraint(half, noise, switch) * factor]) or (None, 0)
+    found = library_named("pulp").violation(constraint(half, noise, switch) * factor)
     assert found / factor == pytest.approx(amount)
 
 
@@ -102,7 +102,7 @@ def test_linear_rows_are_checked_alike_in_any_unit(constraint, amount, factor):
 @pytest.mark.parametrize(("limits", "amount"), [([0.49, 1e9], 0.01), ([0.5, 0], 0)])
 def test_each_entry_of_a_convex_row_is_checked_alike_in_any_unit(limits, amount, factor):
     rate = cvxpy.Variable(2, value=[0.5, 1e-9])
-    _, found = first_violation("cvxpy", [factor * rate <= factor * np.array(limits)]) or (None, 0)
+    found = library_named("cvxpy").violation(factor * rate <= factor * np.array(limits))
     assert found / factor == pytest.approx(amount)
 
 

@@ -12,6 +12,7 @@ from planner.solvers import by_formulation
 from planner.solvers.conflict import Conflict, find_conflict
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome, Status
+from planner.solvers.libraries import library_named
 
 WAN = {
     "problem": "flow_splitting",
@@ -130,7 +131,7 @@ def test_the_conflict_is_one_of_the_minimal_ones_after_few_solves(seed):
         status = Status.INFEASIBLE if is_infeasible else Status.OPTIMAL
         return Outcome(status=status, backend="highs", version="")
 
-    found = find_conflict("pulp", model, added, solve, Run())
+    found = find_conflict(library_named("pulp"), model, added, solve, Run())
     assert found.is_minimal
     assert set(found.labels) in conflicts
     assert len(solves) < 50

@@ -14,6 +14,7 @@ from planner.formats.registry import get_format
 from planner.solvers import by_formulation
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.formulation import ADDED
+from planner.solvers.libraries import pulp_library
 from planner.solvers.run import Part
 
 FABRIC = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 1}
@@ -160,7 +161,7 @@ def test_another_objective_gives_no_bound(data, kind, change):
 
 
 def test_a_solver_stopped_by_the_time_limit_gives_a_feasible_result_with_its_bound(monkeypatch):
-    solve = by_formulation.solve_pulp
+    solve = pulp_library.solve_pulp
 
     def stopped(*arguments, **options):
         found = solve(*arguments, **options)
@@ -169,7 +170,7 @@ def test_a_solver_stopped_by_the_time_limit_gives_a_feasible_result_with_its_bou
             status=Status.FEASIBLE, values=found.values, bound=0.9 * found.bound, **ended
         )
 
-    monkeypatch.setattr(by_formulation, "solve_pulp", stopped)
+    monkeypatch.setattr(pulp_library, "solve_pulp", stopped)
     result = apart().solve()
     assert (result.status, result.stopped_by, result.bound) == (
         "feasible",

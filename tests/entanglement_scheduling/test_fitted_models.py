@@ -87,7 +87,7 @@ def test_a_rejected_demand_takes_the_place_of_another(only_neighbourhoods):
 
 def test_a_fit_that_loses_a_demand_is_searched_beyond_the_probe(monkeypatch):
     """The long task fits beside the others only if they move."""
-    monkeypatch.setattr(formulation_start, "_PROBE_SHARE", 0)
+    monkeypatch.setattr(formulation_start, "PROBE_SHARE", 0)
     around = {"kind": "schedule", "demand": [0, 1, 2], "start": [0, 2, 4]}
     model = pl.formulate(tasks([2, 2, 2, 4]), around=around)
     model.add(model.variables["admitted"]["t1"] == 0)

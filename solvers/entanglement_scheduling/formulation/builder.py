@@ -31,7 +31,11 @@ from planner.solvers.entanglement_scheduling.common import sizes
 from planner.solvers.entanglement_scheduling.common.answers import other_mode_warnings, plan_of
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, jobs_of, max_overlap
 from planner.solvers.entanglement_scheduling.formulation import reservations
-from planner.solvers.entanglement_scheduling.formulation.fitting import ReservationFit, TimetableFit
+from planner.solvers.entanglement_scheduling.formulation.fitting import (
+    ReservationFit,
+    TimetableFit,
+    best_in_neighbourhoods,
+)
 from planner.solvers.entanglement_scheduling.formulation.timetable import add_admission, build_model
 from planner.solvers.entanglement_scheduling.formulation.timetable_variables import IntervalModel
 from planner.solvers.formulation import Builder, Formulation
@@ -82,7 +86,7 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         # Warn if choices that preceded the model may not suit the user's constraints.
         _fixed_choices=partial(_warn_of_timetable_choices, instance),
         _assignment=fit.assignment,
-        _neighbourhoods=fit.neighbourhoods,
+        _fit=partial(best_in_neighbourhoods, fit),
     )
 
 
@@ -301,7 +305,7 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
         warnings=partial(other_mode_warnings, instance, "standing reservations", "cp"),
         _fixed_choices=partial(_warn_of_route_choices, instance),
         _assignment=fit.assignment,
-        _neighbourhoods=fit.neighbourhoods,
+        _fit=partial(best_in_neighbourhoods, fit),
     )
 
 

@@ -17,10 +17,19 @@ import numpy as np
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.plan import ReservationPlan, SchedulePlan
 from planner.models.entanglement_scheduling.view import View
+from planner.solvers.contract import Run
+from planner.solvers.engines.outcome import CLOSED
 from planner.solvers.entanglement_scheduling.common.answers import candidate_starts
 from planner.solvers.entanglement_scheduling.formulation.reservations import ReservationModel
 from planner.solvers.entanglement_scheduling.formulation.timetable_variables import IntervalModel
-from planner.solvers.formulation import Assignment
+from planner.solvers.formulation_start import (
+    FIT_SHARE,
+    PROBE_SHARE,
+    FirstSolution,
+    IntegerModel,
+    Start,
+)
+from planner.solvers.libraries.interface import Assignment
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +119,27 @@ class ReservationFit:
             for index, used in enumerate(is_used):
                 values.append((self.ilp.candidate[name, index], int(used)))
         return values
+
+
+def best_in_neighbourhoods(
+    fit: TimetableFit | ReservationFit, program: IntegerModel, start: Start, run: Run
+) -> FirstSolution:
+    """Return the best solution in the neighbourhoods of a start, of which there is at least one."""
+    plan: Any = start.plan
+    best = None
+    for fixed in fit.neighbourhoods(plan, start.unmet_rows):
+        has_solution = best is not None and best.has_solution
+        found = program.solve_with_fixed(
+            fixed, run.part(PROBE_SHARE if has_solution else FIT_SHARE)
+        )
+        best = found if best is None else program.later_unless_worse(best, found)
+        if run.stopping():
+            break
+
+    # No local search repairs what the added rows have cost, so the solver must regain it.
+    assert best is not None
+    has_lost = program.gain(start.value / program.scale, best.objective) < -CLOSED
+    return FirstSolution(best, needs_all_time=has_lost)
 
 
 def _admissions(admitted: Mapping[str, Any], plan: SchedulePlan | ReservationPlan) -> Assignment:

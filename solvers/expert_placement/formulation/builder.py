@@ -43,8 +43,9 @@ from planner.solvers.expert_placement.formulation.load_ilp import (
     build_load_ilp,
 )
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
-from planner.solvers.expert_placement.formulation.swap_repair import repair_by_swaps
-from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
+from planner.solvers.formulation import Builder, Formulation, Library, too_large
+from planner.solvers.formulation_start import Agreement
+from planner.solvers.nearest_solution import Repair, nearest_solution
 
 # Constants of `_agreement`, which scores how near a solution is to a given plan. A replica that
 # stays on its GPU scores 100 to 120, by its load. Each replica of an expert that the plan
@@ -221,10 +222,14 @@ def _load_formulation(
     placement = partial(load_placement, program, counts)
     scale = 1 / program.scale
     cost_rows = program.row_names(PRICING_CONSTRAINTS)
-    built = _formulation(view, library, program.model, copies, scale, placement, cost_rows)
+
+    repair = None
     if library == "pulp" and _has_even_shares(view):
-        built._repair = partial(repair_by_swaps, view, program, placement, copies)
-    return built
+        # That module loads PuLP, which a refusal does not need.
+        from planner.solvers.expert_placement.formulation.swap_repair import repair_by_swaps
+
+        repair = partial(repair_by_swaps, view, program, placement, copies)
+    return _formulation(view, library, program.model, copies, scale, placement, cost_rows, repair)
 
 
 def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulation:
@@ -253,7 +258,7 @@ def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulat
         decode=lambda values: _plan(view, moves.placement(values)),
         _fixed_choices=_warn_of_counts,
         _assignment=partial(counts_of_plan, view, moves.copies.created),
-        _fit=moves.solve,
+        _solve_partial=moves.solve,
         _is_too_large_to_search=True,
     )
 
@@ -299,6 +304,7 @@ def _formulation(
     scale: float,
     placement: Callable[[FloatArray], IntArray],
     cost_rows: Set[str] = frozenset(),
+    repair: Repair | None = None,
 ) -> Formulation:
     """Wrap a solver model, with the conversions between its solutions and plans.
 
@@ -314,6 +320,8 @@ def _formulation(
         Returns the expert in each slot [layers, GPUs, slots per GPU] from a solution's values.
     cost_rows
         Names of the rows that exclude no plan, and only compute its objective.
+    repair
+        The local search that balances a plan after it was fitted to added rows.
     """
     # Users number the GPUs including failed ones.
     number_of = view.working.tolist()
@@ -332,6 +340,7 @@ def _formulation(
         scope="every placement within the limits",
         decode=lambda values: _plan(view, placement(values)),
         agreement=partial(_agreement, view, copies, cost_rows),
+        _fit=partial(nearest_solution, repair),
         _assignment=partial(counts_of_plan, view, copies),
     )
 

@@ -11,7 +11,7 @@ from typing import Any
 from planner.models.expert_placement.costs.replicas import replicas_by_gpu
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
-from planner.solvers.formulation import Assignment
+from planner.solvers.libraries.interface import Assignment
 
 Index = tuple[int, int, int]
 """A layer, a working GPU and an expert, as in the arrays [L, G, E]."""

@@ -25,13 +25,13 @@ from planner.models.base.errors import CapabilityError
 from planner.models.expert_placement.costs.replicas import replicas_by_gpu
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import BoolArray, View
-from planner.solvers.added_constraints import unmet_rows
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.engines.pulp_arrays import columns_of, values_of
 from planner.solvers.engines.pulp_model import Problem, pulp, substituted, weighted_sum
 from planner.solvers.expert_placement.formulation.copies import Index, LazyCopies, counts_of_plan
 from planner.solvers.expert_placement.formulation.swap_repair import balance_by_swaps
+from planner.solvers.libraries.pulp_library import PULP
 
 _ILP_SHARE = 0.75
 """Share of the remaining time for an ILP; the swaps need the rest."""
@@ -117,7 +117,7 @@ class FewestMoves:
         too_high: set[int] = set()  # The `id` of variables, as in the next set.
         too_low: set[int] = set()
         values = counts_of_plan(self.view, self.copies.created, self.plan)
-        for row in unmet_rows("pulp", model.constraints(), values):
+        for row in PULP.unmet_rows(model.constraints(), values):
             # PuLP's sense is -1 for `<=`, 1 for `>=`, and 0 for an equation.
             direction = row.sense or -(row.value() or 0)
             too_high |= {term.id for term, factor in row.items() if direction * factor <= 0}

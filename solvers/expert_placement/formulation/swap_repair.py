@@ -20,7 +20,6 @@ from planner.models.expert_placement.costs.replicas import replicas_by_gpu
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.proofs.peaks.layers import step_weights
 from planner.models.expert_placement.view import View
-from planner.solvers.added_constraints import first_violation
 from planner.solvers.contract import Run
 from planner.solvers.engines.solutions import TOLERANCE
 from planner.solvers.expert_placement.common.shares import best_shares
@@ -28,6 +27,7 @@ from planner.solvers.expert_placement.common.swap_ranges import swap_ranges
 from planner.solvers.expert_placement.formulation.copies import Index
 from planner.solvers.expert_placement.formulation.load_ilp import MOVE_CONSTRAINTS
 from planner.solvers.expert_placement.formulation.scaled_program import ScaledProgram
+from planner.solvers.libraries.pulp_library import PULP
 
 
 def repair_by_swaps(
@@ -203,7 +203,7 @@ class _SwapSearch:
                 continue
             if not variable.valid(TOLERANCE):
                 return False
-            if first_violation("pulp", self.rows_of[variable.id]):
+            if any(map(PULP.violation, self.rows_of[variable.id])):
                 return False
         if not self.view.counts_moves:
             return True

@@ -12,7 +12,7 @@ from planner.models.flow_splitting.plans.graph_plans import arc_shares
 from planner.solvers.flow_splitting.formulation.fabric_ilp import FabricIlp
 from planner.solvers.flow_splitting.formulation.graph_ilp import GraphIlp
 from planner.solvers.flow_splitting.formulation.path_lp import PathLp
-from planner.solvers.formulation import Assignment
+from planner.solvers.libraries.interface import Assignment
 
 
 def path_values(routes: Routes, program: PathLp, subflows: Routed) -> Assignment:

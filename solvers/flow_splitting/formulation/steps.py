@@ -35,7 +35,7 @@ from planner.solvers.flow_splitting.formulation.encoding import arc_values, ilp_
 from planner.solvers.flow_splitting.formulation.fabric_ilp import build_fabric_ilp
 from planner.solvers.flow_splitting.formulation.graph_ilp import build_graph_ilp
 from planner.solvers.flow_splitting.formulation.path_lp import build_path_lp
-from planner.solvers.formulation import Assignment
+from planner.solvers.libraries.interface import Assignment
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,12 +29,13 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.models.topologies.labels import EdgeMapping
 from planner.models.topologies.naming import Naming
 from planner.solvers.contract import Answer, Run
-from planner.solvers.formulation import Assignment, Builder, BuiltInSolver, Formulation, Limit
+from planner.solvers.formulation import Builder, BuiltInSolver, Formulation, Limit
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.limits import first_end_calls
 from planner.solvers.gossip_rates.formulation import decoding, sdp
 from planner.solvers.gossip_rates.formulation.refusals import general_backends, refuses
 from planner.solvers.gossip_rates.formulation.scaling import scs_options
+from planner.solvers.libraries.interface import Assignment
 
 _NOISE_LEVELS = (1e-6, 1e-9, 1e-12)
 """Fractions of the highest rate below which a value of the interior-point solver counts as zero.

@@ -35,11 +35,12 @@ from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import (
     MOST_VARIABLES,
     Accuracy,
-    Agreement,
-    Assignment,
     Builder,
     Formulation,
 )
+from planner.solvers.formulation_start import Agreement
+from planner.solvers.libraries.interface import Assignment
+from planner.solvers.nearest_solution import nearest_solution
 
 _CUTOFF_FACTOR = 1e6
 """A multiple of the lower bound that exceeds the time of every plan, as a finite cutoff."""
@@ -92,7 +93,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         decode=lambda _: pipeline.plan(np.array(chosen_layers(program))),
         agreement=partial(_partition_agreement, program.problem, has_layers),
         _assignment=partial(_partition_assignment, has_layers),
-        _repair=partial(repair_by_moves, pipeline, program),
+        _fit=partial(nearest_solution, partial(repair_by_moves, pipeline, program)),
     )
 
 

@@ -14,10 +14,10 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import CONTINUOUS
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
-from planner.solvers.added_constraints import first_violation
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.formulation.decoding import chosen_layers
 from planner.solvers.heterogeneous_training.formulation.layer_partition import PartitionIlp
+from planner.solvers.libraries.pulp_library import PULP
 
 _DERIVED_ROWS = ("duration_", "finish_", "layer_kinds_", "order_")
 """The prefixes of the rows whose other variables follow from the layer counts."""
@@ -38,7 +38,7 @@ def repair_by_moves(
 
     while not run.stopping():
         for faster in _faster_partitions(pipeline, program, layers):
-            if _assign(program, faster) and first_violation("pulp", rows) is None:
+            if _assign(program, faster) and not any(map(PULP.violation, rows)):
                 layers = faster
                 break
         else:

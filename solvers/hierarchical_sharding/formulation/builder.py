@@ -53,7 +53,6 @@ from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import (
     MOST_VARIABLES,
     Accuracy,
-    Assignment,
     Builder,
     Formulation,
     too_large,
@@ -63,6 +62,7 @@ from planner.solvers.hierarchical_sharding.common.options import class_options, 
 from planner.solvers.hierarchical_sharding.formulation.columns import ClassColumns, class_columns
 from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import build_knapsack
 from planner.solvers.hierarchical_sharding.formulation.uniform_ilp import build_selection
+from planner.solvers.libraries.interface import Assignment
 
 _NO_BUFFERS = BufferSizes(0.0, 0.0)
 """Empty all-gather and reduce-scatter buffers."""
