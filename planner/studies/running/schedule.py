@@ -6,8 +6,9 @@ with the same identity are solved once. The work is done in rounds, one after th
 1. All cases but the *followers*, which differ only in names from an earlier case, their *leader*.
 2. The followers, each of which is offered its leader's result for verification.
 3. A second attempt at each case that crashed.
-4. For each case that models a hardware failure, an evaluation of the intact system's plan on it.
-5. The baselines of the first cases, if the caller asks for them.
+4. Each case whose plan is worse than that of one with tighter limits in `constraints`.
+5. For each case that models a hardware failure, an evaluation of the intact system's plan on it.
+6. The baselines of the first cases, if the caller asks for them.
 """
 
 import itertools
@@ -28,6 +29,7 @@ from planner.studies.running.baselines import Comparison
 from planner.studies.running.batch import Batch
 from planner.studies.running.failures import FailureRound
 from planner.studies.running.offers import takes_offers
+from planner.studies.running.rule_limits import RuleLimitRound
 from planner.studies.storage.rows import Row
 from planner.studies.storage.store import Store
 
@@ -105,6 +107,7 @@ class Schedule:
             self._cases.setdefault(identity, case)
 
         self._backlog = Backlog(store, batch, self._cases)
+        self._rule_round = RuleLimitRound(store, batch, self._cases)
         self._failure_round = FailureRound(
             store, batch, cases, identities=case_identities, intact_of=intact_of
         )
@@ -152,7 +155,7 @@ class Schedule:
 
         leaders = self._backlog.leader_of.values()
         intact_cases = self._failure_round.failures_by_intact_case.keys()
-        self._needed_later = {*leaders, *intact_cases}
+        self._needed_later = {*leaders, *intact_cases, *itertools.chain(*self._rule_round.groups)}
 
         with held(stop.set) as presses:  # Ctrl-C sets `stop` instead of raising an exception.
             try:
@@ -198,6 +201,7 @@ class Schedule:
         for batch in self._backlog.retry_batches():
             yield iter([batch]), self._store_reply
 
+        yield self._rule_round.batches(), self._rule_round.keep
         yield self._failure_round.batches(workers), self._failure_round.keep
         comparison = Comparison(self._store, self._batch, self._uncompared(cases_with_baselines))
         yield comparison.batches(workers), comparison.keep

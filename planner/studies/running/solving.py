@@ -14,7 +14,9 @@ answer (`task.rescued`) takes the place of the search.
 
 import contextlib
 import time
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from planner.api.request import Request, choose_method, prepared, variants
@@ -26,6 +28,7 @@ from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.instance import Instance
+from planner.models.constraints.fields import constraints_of, without_constraints
 from planner.results.result import Result
 from planner.results.verify import verify
 from planner.solvers.contract import Method, Run
@@ -33,6 +36,10 @@ from planner.studies.definition.cases import Base
 from planner.studies.running.batch import BEGUN, ENDED, Batch, Donor, Task
 from planner.studies.running.offers import Offer
 from planner.studies.storage.rows import Origin, unpack
+
+_MAX_SHARED_SEARCHES = 8
+_relaxed_searches: dict[object, Finished] = {}
+"""The latest searches of this worker without `constraints`, across its batches."""
 
 
 def solve_task(
@@ -103,10 +110,15 @@ def _find_result(
             return reused, "offered"
 
     # Step 4: the search.
+    has_rules = bool(get(batch.problem).model.quantities and getattr(unprepared, "constraints", ()))
+
     def runner(method: Method, instance: Instance, asked: Request, **more: Any) -> Finished:
         if task.rescued is not None:
             return task.rescued
-        return _run_under_deadline(method, instance, asked, run, **more)
+        search = partial(_run_under_deadline, method, instance, asked, run, **more)
+        if previous is None and has_rules:
+            return _shared_search(method, instance, asked, search)
+        return search()
 
     options = {key: value for key, value in request.options.items() if key in method.options}
     # A repair stays close to the deployed plan, so an unfinished attempt must not take its place.
@@ -140,6 +152,26 @@ def is_stopped_search(result: Result, instance_sha256: str) -> bool:
     methods = get(result.problem).solver.methods
     was_repair = any(method.replans and method.name == result.method for method in methods)
     return not was_repair and result.instance.sha256 == instance_sha256
+
+
+def _shared_search(
+    method: Method, instance: Instance, request: Request, search: Callable[[], Finished]
+) -> Finished:
+    """Run a search without `constraints` only once for the cases that differ only in them."""
+    if constraints_of(instance) or request.budget.time_limit is not None:
+        return search()
+
+    digest = without_constraints(instance).sha256()
+    key = digest, method.name, request.seed, repr(request.options), request.budget.gap
+    if key in _relaxed_searches:
+        return replace(_relaxed_searches[key], seconds=0.0, build=None)
+
+    finished = search()
+    if finished.answer.stopped_by is None:
+        if len(_relaxed_searches) >= _MAX_SHARED_SEARCHES:
+            del _relaxed_searches[next(iter(_relaxed_searches))]
+        _relaxed_searches[key] = finished
+    return finished
 
 
 def _run_under_deadline(
