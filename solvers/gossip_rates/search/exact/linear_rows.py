@@ -43,6 +43,8 @@ _ACCURACY = 1e-9
 """Relative duality gap at which to stop. The tangents of resistances lose two or three digits."""
 _SMOOTH_ACCURACY = 1e-12
 """The same for the total resistance, whose tangent loses more because its optimum is flat."""
+_STALL_ACCURACY, _STALL_STEPS = 2e-7, 8
+"""Below this relative gap, the method also stops if so many steps have not halved it."""
 
 
 class LinearRowSolver:
@@ -245,10 +247,17 @@ def _minimise(
 ) -> tuple[FloatArray, StopReason | None]:
     """Return the last iterate and the limit that ended the run; stop early at a `target`."""
     deadline = run.part()
+    gaps: list[float] = []
 
     def is_done(z: FloatArray, mu: float) -> bool:
-        is_optimal = mu * program.barrier_degree <= accuracy * z[-1]
-        return bool(is_optimal or z[-1] <= target or deadline.is_late())
+        gap = mu * program.barrier_degree
+        gaps.append(gap)
+        is_optimal = gap <= accuracy * z[-1]
+
+        # If a few rows decide the optimum, it is far from unique, and rounding stalls the method.
+        has_stalled = len(gaps) > _STALL_STEPS and 2 * gap > gaps[-1 - _STALL_STEPS]
+        is_nearly_optimal = has_stalled and gap <= _STALL_ACCURACY * z[-1]
+        return bool(is_optimal or is_nearly_optimal or z[-1] <= target or deadline.is_late())
 
     return follow_central_path(program, is_done), deadline.ended_by
 
