@@ -229,6 +229,8 @@ class Builder:
 
     The problem's own search leaves out some candidates, such as detours, which a user's added
     constraint may make necessary."""
+    compact: Callable[[Any], Formulation | None] = lambda instance: None
+    """Returns a smaller model of the same plans, if any, which takes only `constraints`."""
     wider: Callable[[Any], Formulation | None] = lambda instance: None
     """Returns a model with further plans, which the instance's `constraints` may need, if any."""
     certificate: Callable[[Any], Certificate | None] = lambda instance: None

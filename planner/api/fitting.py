@@ -52,9 +52,7 @@ def fit(instance: Instance, run: Run) -> Answer:
 
     run.report("build")
     try:
-        if refusal := builder.refuses(instance):
-            raise CapabilityError(refusal)
-        formulation = builder.build(instance)
+        formulation = _first_model(builder, instance)
     except CapabilityError as error:
         return Answer(notes=(f"No model was built for the constraints: {error}.",))
 
@@ -71,6 +69,15 @@ def fit(instance: Instance, run: Run) -> Answer:
     if wider is None:
         return answer
     return _better_of(answer, _solved(instance, wider, start, violated, run), start)
+
+
+def _first_model(builder: Builder, instance: Instance) -> Formulation:
+    """Return the smallest model of an instance; raises `CapabilityError` if it has none."""
+    if compact := builder.compact(instance):
+        return compact
+    if refusal := builder.refuses(instance):
+        raise CapabilityError(refusal)
+    return builder.build(instance)
 
 
 def _solved(
@@ -169,7 +176,7 @@ def _price_notes(
     noise = CONTINUOUS * abs(outcome.objective * formulation.scale)
     for rule in rules:
         total = totals[rule.path if rule.path in formulation.constraints else rule.name]
-        if total <= noise:
+        if total <= noise or rule.upper == 0:  # A ban is lifted, and not loosened by degrees.
             continue
 
         step, step_text = 1.0, "1"

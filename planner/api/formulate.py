@@ -204,4 +204,8 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
     # solutions are not accurate enough for the tolerance of `constraints`.
     if built.backends is None and not constraints_of(instance):
         built = replace(built, _built_in=None)
-    return solve_built(built, Origin(instance, builder, base), run)
+    answer = solve_built(built, Origin(instance, builder, base), run)
+    if answer.infeasible and answer.solver_scope and constraints_of(instance):
+        # A plan outside the model's scope may still meet the constraints.
+        return replace(answer, infeasible=False, solver_scope=None)
+    return answer

@@ -26,7 +26,7 @@ from planner.solvers.engines.pulp_model import (
     substituted,
     weighted_sum,
 )
-from planner.solvers.engines.solutions import pulp_values
+from planner.solvers.engines.solutions import TOLERANCE, pulp_values
 from planner.solvers.libraries.interface import (
     UNLABELLED,
     Assignment,
@@ -155,7 +155,9 @@ class Pulp(IntegerLibrary):
         residual = float(row.constant)
         tolerance = 0.0
         for variable, coefficient in row.items():
-            if variable.isInteger():
+            # A plan may give an integer variable a fractional mean value, which is not rounded.
+            fractional_part = abs(variable.varValue - round(variable.varValue))
+            if variable.isInteger() and fractional_part <= TOLERANCE:
                 # A plan has the rounded value, and a big-M coefficient magnifies the difference.
                 term = coefficient * round(variable.varValue)
                 tolerance += _INTEGER_TOLERANCE * abs(term)

@@ -103,6 +103,53 @@ def test_a_met_rule_changes_nothing():
     assert (result.bound, result.bound_verified) == (free.bound, True)
 
 
+@pytest.mark.parametrize("splitting", ["free", "whole"])
+@pytest.mark.parametrize("quantity", ["share", "utilisation"])
+def test_a_baseline_that_meets_the_rules_keeps_its_row(splitting, quantity):
+    free = pl.solve(wan(splitting=splitting))
+    result = pl.solve(wan(rule(quantity, for_each="link", at_most="300 %"), splitting=splitting))
+    assert result.headline == free.headline
+    rows = [
+        (each.baseline, *each.other_baselines) for each in (free.performance, result.performance)
+    ]
+    assert [each.value for each in rows[1]] == pytest.approx([each.value for each in rows[0]])
+
+
+def test_ecmp_is_ruled_out_by_its_own_shares():
+    """From n3 to n0 there are two shortest paths, through n2 and n4."""
+    ends = [("n1", "n3", "10G"), ("n1", "n3", "30G"), ("n3", "n0", "90G")]
+    demands = [{"from": a, "to": b, "rate": rate} for a, b, rate in ends]
+    half = {"where": {"flow": "flow2", "link": "n3 -> n2"}}
+    for limit, is_met in ("50 %", True), ("49 %", False):
+        data = wan(rule("share", **half, at_most=limit)) | {"workload": {"demands": demands}}
+        assert (pl.solve(data).performance.baseline is not None) == is_met
+
+
+@repeated("seed", range(40), quick=1, in_ci=8)
+def test_commodities_by_source_reach_the_optimum_of_the_model_by_flow(seed):
+    rng = np.random.default_rng(seed)
+    graph = nx.connected_watts_strogatz_graph(8, 4, 0.3, seed=seed)
+    links = [[f"n{a}", f"n{b}"] for a, b in graph.edges]
+    pairs = [(a, b) for a in range(3) for b in range(8) if a != b]
+    demands = [
+        {"from": f"n{a}", "to": f"n{b}", "rate": f"{10 ** rng.uniform(-7, 1.5):.9f} Gbit/s"}
+        for a, b in pairs
+    ]
+    transit = f"n{rng.integers(3, 8)}"
+    data = wan(
+        rule("share", "no transit", where={"target": {"not": transit}, "to": transit}, at_most=0),
+        rule("share", "spread", where={"source": "n0"}, for_each=["flow", "link"], at_most="60 %"),
+    )
+    data["topology"]["links"] = links
+    data["workload"]["demands"] = demands
+    data["pin"] = {"flow7": [f"n{node}" for node in nx.shortest_path(graph, 1, 0)]}
+
+    result, by_flow = pl.solve(data), pl.solve(data, "formulation")
+    assert pl.verify(result)
+    assert result.status == by_flow.status != "unknown"
+    assert (result.value or 0) == pytest.approx(by_flow.value or 0, rel=1e-5)
+
+
 def test_demands_that_decide_nothing_keep_short_paths():
     demands = [{"from": "n3", "to": "n4", "rate": "90 Gbit/s"}]
     demands += [{"from": a, "to": b, "rate": "1 Gbit/s"} for a, b in [("n1", "n2"), ("n2", "n3")]]

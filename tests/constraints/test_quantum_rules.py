@@ -117,3 +117,8 @@ def test_the_expressions_of_a_quantity_have_its_values():
         entries = formulation.quantities[quantity.name]
         expected = quantity.values(instance, plan, MODEL.evaluate(instance, plan))
         assert [round(pulp.value(entry)) for entry in entries] == list(expected)
+
+
+def test_the_method_formulation_refutes_no_rule_within_its_candidates():
+    result = pl.solve(quantum(rule("admitted", at_least=5)), "formulation")
+    assert result.status == "unknown"

@@ -155,6 +155,20 @@ class Forwarding:
         load[NO_LINK] = 0.0
         return load
 
+    def mean_subflows(self) -> Routed:
+        """Return the pinned flows, and the expected bytes of each hashed one on each of its routes.
+
+        The fabric must have two tiers.
+        """
+        assert self._core is None
+        at_port = self._port.spread(np.ones(self._group_count))
+        probability = self._downlink.spread(self._uplink.spread(at_port))
+        share = probability.reshape(self._group_count, -1)[self._group]  # By [hashed flow, route].
+        position, route = np.nonzero(share)
+        flow = self.hashed[position]
+        size = share[position, route] * self.routes.flows.size[flow]
+        return self._with_pinned(Routed(flow, self._route[route], size))
+
     def times(self, samples: int, first: int = 0) -> FloatArray:
         """Return the busiest link's time[sample], from the sample `first` on."""
         # Failed links carry nothing. An infinite rate gives them the time 0 instead of 0 / 0.
@@ -181,12 +195,13 @@ class Forwarding:
             up_lane, spine, _, down_lane = self.routes.choices(route)
             route = self.routes.number(up_lane, spine, self._core.choice(paths)[0], down_lane)
         flow = self.hashed.repeat(self.subflows)
-        size = self._subflow_sizes()
+        return self._with_pinned(Routed(flow, route, self._subflow_sizes()))
 
+    def _with_pinned(self, hashed: Routed) -> Routed:
         return Routed(
-            flow=np.append(self.pinned.flow, flow),
-            route=np.append(self.pinned.route, route),
-            size=np.append(self.pinned.size, size),
+            flow=np.append(self.pinned.flow, hashed.flow),
+            route=np.append(self.pinned.route, hashed.route),
+            size=np.append(self.pinned.size, hashed.size),
         )
 
     def _subflow_sizes(self) -> FloatArray:

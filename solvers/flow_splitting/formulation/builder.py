@@ -11,6 +11,7 @@ then takes its place: the closed-form bound (`simple_proofs`) for flows that may
 """
 
 from functools import partial
+from typing import Any
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.rounding import agrees
@@ -35,7 +36,12 @@ from planner.solvers.flow_splitting.formulation.names import (
 )
 from planner.solvers.flow_splitting.formulation.path_lp import with_merged_lanes
 from planner.solvers.flow_splitting.formulation.program import join_steps
-from planner.solvers.flow_splitting.formulation.steps import plan_values, step_models, time_units
+from planner.solvers.flow_splitting.formulation.steps import (
+    StepModel,
+    plan_values,
+    step_models,
+    time_units,
+)
 from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
 
 
@@ -112,7 +118,7 @@ def _build(instance: FlowSplitting) -> Formulation:
         variables=variables,
         constraints={"capacity": capacity_rows},
         quantities=entries,
-        tie_break=lambda: mean_path_length(view, models[0]),
+        tie_break=partial(_mean_path_length, view, models[0]),
         data={"ends": ends},
         limits={"capacity": limit},
         warnings=partial(_hashing_warnings, instance.view),
@@ -127,6 +133,19 @@ def _build(instance: FlowSplitting) -> Formulation:
             *markers,
         ],
     )
+
+
+def _mean_path_length(view: View, model: StepModel) -> Any:
+    assert view.network is not None
+    _, _, sizes = view.steps[0].flows.crossing
+    return mean_path_length(view.network, sizes, model.shares)
+
+
+def _aggregated(instance: FlowSplitting) -> Formulation | None:
+    # That module loads PuLP, which a refusal does not need.
+    from planner.solvers.flow_splitting.formulation.commodity_lp import commodity_formulation
+
+    return commodity_formulation(instance)
 
 
 def _scope(view: View) -> str:
@@ -159,4 +178,10 @@ def _certificate(instance: FlowSplitting) -> BoundsCertificate | None:
     return certificate_for(view, simple_proofs(view)) if view.may_hash else None
 
 
-LINEAR = Builder(build=_build, refuses=_refuses, takes_plan="fallback", certificate=_certificate)
+LINEAR = Builder(
+    build=_build,
+    refuses=_refuses,
+    takes_plan="fallback",
+    certificate=_certificate,
+    compact=_aggregated,
+)

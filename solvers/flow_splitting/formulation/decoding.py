@@ -15,20 +15,20 @@ from planner.models.base.artefacts import Plan
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
-from planner.models.flow_splitting.plans.graph_plans import aggregate_by_source, join_steps
+from planner.models.flow_splitting.plans.graph_plans import (
+    aggregate_by_source,
+    arc_shares,
+    join_steps,
+)
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.engines.pulp_arrays import values_of
 from planner.solvers.flow_splitting.common.flow_classes import subflows_of_counts
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
-from planner.solvers.flow_splitting.common.trees import Paths
-from planner.solvers.flow_splitting.formulation.decomposition import FlowDecomposer
+from planner.solvers.flow_splitting.formulation.decomposition import MIN_SHARE, decomposed_plan
 from planner.solvers.flow_splitting.formulation.fabric_ilp import FabricIlp, Variables
 from planner.solvers.flow_splitting.formulation.graph_ilp import GraphIlp
 from planner.solvers.flow_splitting.formulation.path_lp import PathLp
-
-_MIN_SHARE = 1e-9
-"""Shares of a flow below this are rounding errors of the solver."""
 
 
 def plan_of(view: View, routings: list[Any]) -> Plan:
@@ -46,7 +46,7 @@ def subflows_of_paths(fabric: Fabric, program: PathLp, *, is_unsplittable: bool)
     """Return the subflows of `path_lp`, on the fabric's own routes."""
     flows = program.routes.flows
     share = values_of(program.paths)
-    used = np.flatnonzero(share > (0.5 if is_unsplittable else _MIN_SHARE))
+    used = np.flatnonzero(share > (0.5 if is_unsplittable else MIN_SHARE))
     flow, route, share = program.flow[used], program.route[used], share[used]
 
     # Rescale the remaining shares of each flow to sum to one.
@@ -80,7 +80,7 @@ def _spread_over_lanes(routes: Routes, merged: Routes, subflows: Routed) -> Rout
     lane_ends = [rates.cumsum(axis=1) / rates.sum(axis=1, keepdims=True) for rates in bundles]
     cuts = np.sort(np.hstack(lane_ends), axis=1)
     fraction = np.diff(cuts, axis=1, prepend=0.0)
-    subflow, piece = np.nonzero(fraction > _MIN_SHARE)
+    subflow, piece = np.nonzero(fraction > MIN_SHARE)
     middle = (cuts - fraction / 2)[subflow, piece]
     up, *core_lanes, down = ((ends[subflow] < middle[:, None]).sum(axis=1) for ends in lane_ends)
 
@@ -105,29 +105,15 @@ def paths_of(program: GraphIlp, flows: Flows, *, is_unsplittable: bool) -> Expli
     for key, variable in program.shares.items():
         shares[key] = round(variable.varValue) if is_unsplittable else variable.varValue
 
-    path_flows = []
-    path_sizes = []
-    path_arcs = []
-    acyclic_shares = np.zeros_like(shares)
-    for position, flow in enumerate(flows.crossing_ids.tolist()):
-        # Decompose one unit of the flow into paths, so that a path's `size` is its share.
-        decomposer = FlowDecomposer(network, int(flows.source[flow]), shares[position])
-        paths = decomposer.take(int(flows.target[flow]), 1.0)
-        paths = [path for path in paths if path.size > _MIN_SHARE]
-
-        total_share = sum(path.size for path in paths)
-        for path in paths:
-            path_flows.append(flow)
-            path_sizes.append(flows.size[flow] * path.size / total_share)
-            path_arcs.append(path.arcs)
-            acyclic_shares[position, list(path.arcs)] += path.size / total_share
+    by_flow = zip(flows.crossing_ids, shares, strict=True)
+    amounts = ((np.array([flow]), flows.size[flow] * share) for flow, share in by_flow)
+    plan = decomposed_plan(network, flows, amounts)
 
     # A user's own constraints have to be checked on the shares of the plan, without the cycles.
+    acyclic_shares = arc_shares(flows, network, plan)
     for key, variable in program.shares.items():
         variable.varValue = float(acyclic_shares[key])
-    return Paths.from_lists(path_arcs).plan(
-        np.array(path_flows, dtype=np.int64), np.array(path_sizes)
-    )
+    return plan
 
 
 def _lanes(shares: Variables, lanes: Variables) -> IntArray:

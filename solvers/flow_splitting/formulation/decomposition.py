@@ -1,12 +1,18 @@
 """Flow decomposition: paths from the amounts that one source sends over each arc."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.network.traffic import Flows
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.topologies.fabrics.arrays import ArcNetwork
+from planner.solvers.flow_splitting.common.trees import Paths
 
+MIN_SHARE = 1e-9
+"""Shares of a flow below this are rounding errors of a solver."""
 _NEGLIGIBLE_SHARE = 1e-12
 """Amounts below this share of the largest one are rounding errors."""
 
@@ -78,3 +84,27 @@ class FlowDecomposer:
     def _use(self, arcs: list[int], width: float) -> None:
         for arc in arcs:
             self._remaining[arc] -= width
+
+
+def decomposed_plan(
+    network: ArcNetwork, flows: Flows, commodities: Iterable[tuple[IntArray, FloatArray]]
+) -> ExplicitPathsPlan:
+    """Return the paths of all flows, from pairs of some flows of one source and amount[arc]."""
+    path_flows = []
+    path_sizes = []
+    path_arcs = []
+    for members, amount in commodities:
+        decomposer = FlowDecomposer(network, int(flows.source[members[0]]), amount)
+        for flow in members.tolist():
+            size = flows.size[flow]
+            paths = decomposer.take(int(flows.target[flow]), size)
+            paths = [path for path in paths if path.size > MIN_SHARE * size]
+
+            found = sum(path.size for path in paths)
+            for path in paths:
+                path_flows.append(flow)
+                path_sizes.append(size * (path.size / found))
+                path_arcs.append(path.arcs)
+
+    path_flow = np.array(path_flows, dtype=np.int64)
+    return Paths.from_lists(path_arcs).plan(path_flow, np.array(path_sizes))

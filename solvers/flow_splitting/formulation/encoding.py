@@ -3,6 +3,8 @@
 With these, arithmetic shows whether the plan meets a user's constraints.
 """
 
+from collections import defaultdict
+
 import numpy as np
 
 from planner.models.flow_splitting.network.routes import Routed, Routes
@@ -33,13 +35,16 @@ def ilp_values(routes: Routes, program: FabricIlp, subflows: Routed) -> Assignme
     """Return the spines and lanes of `fabric_ilp`, which has a class for each crossing flow."""
     position = np.searchsorted(routes.flows.crossing_ids, subflows.flow)
     up_lane, spine, _, down_lane = routes.choices(subflows.route)
+    shares = (subflows.size / routes.flows.size[subflows.flow]).tolist()
 
     families = [program.shares, *program.lanes]
     chosen = [(position, spine), (position, spine, up_lane), (position, spine, down_lane)]
     values = []
     for variables, columns in zip(families, chosen, strict=True):
-        keys = set(map(tuple, np.column_stack(columns).tolist()))
-        values += [(variable, int(key in keys)) for key, variable in variables.items()]
+        share_of: defaultdict[tuple[int, ...], float] = defaultdict(float)
+        for key, share in zip(np.column_stack(columns).tolist(), shares, strict=True):
+            share_of[tuple(key)] += share
+        values += [(variable, share_of.get(key, 0.0)) for key, variable in variables.items()]
     return values
 
 

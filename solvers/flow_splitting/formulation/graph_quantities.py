@@ -1,9 +1,11 @@
 """Linear expressions over the arc-flow program of a graph without hosts, which has one step."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
+from planner.models.base.arrays import FloatArray
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.formulation.steps import StepModel
 
 
@@ -22,15 +24,16 @@ def quantities(view: View, model: StepModel, utilisations: Iterable[Any]) -> dic
     }
 
 
-def mean_path_length(view: View, model: StepModel) -> Any:
-    """Return a multiple of the traffic's mean latency, or without latencies of its hops."""
+def mean_path_length(network: ArcNetwork, sizes: FloatArray, shares: Mapping[Any, Any]) -> Any:
+    """Return a multiple of the traffic's mean latency, or without latencies of its hops.
+
+    `shares` has the variables by (position in `sizes`, arc).
+    """
     from planner.solvers.engines.pulp_model import weighted_sum
 
-    assert view.network is not None
-    latency = view.network.latency
+    latency = network.latency
     lengths = (latency / latency.max()).tolist() if latency.any() else [1.0] * len(latency)
-    _, _, sizes = view.steps[0].flows.crossing
     weights = (sizes / sizes.mean()).tolist()
     return weighted_sum(
-        (share, weights[flow] * lengths[arc]) for (flow, arc), share in model.shares.items()
+        (share, weights[flow] * lengths[arc]) for (flow, arc), share in shares.items()
     )

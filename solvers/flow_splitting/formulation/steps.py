@@ -118,9 +118,11 @@ def plan_values(
     view: View, models: list[StepModel], lower_bounds: list[float], plan: FlowPlan
 ) -> Assignment:
     """Return a plan's shares and step times; nothing if it does not give each flow's paths."""
-    routings: list[Any] = []
-    if uses_ecmp(plan):  # Hashed flows have no shares, only a mean time.
-        busiest_link_times = list(hashing.link_times(view, plan).T)
+    routings: list[Any]
+    if uses_ecmp(plan):  # Hashed flows have only mean shares, and a mean time.
+        steps = list(hashing.forwarding(view, plan))
+        routings = [step.mean_subflows() for step in steps]
+        busiest_link_times = list(hashing.link_times(view, plan, steps).T)
     elif isinstance(plan, FabricPlan):
         assert view.fabric is not None
         all_routes = [Routes(view.fabric, step.flows) for step in view.steps]
@@ -134,7 +136,7 @@ def plan_values(
         return []
 
     values = []
-    for model, routing in zip(models, routings, strict=False):
+    for model, routing in zip(models, routings, strict=True):
         values += model.values(routing)
     for number, step in enumerate(view.steps):
         time = np.maximum(busiest_link_times[number], nic_time(view, step) or 0.0).mean()
