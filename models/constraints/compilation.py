@@ -257,9 +257,11 @@ def _groups(constraint: Constraint, cells: Cells, cell: IntArray) -> tuple[IntAr
     if not columns or not len(cell):  # An empty sum is 0, as on a link that has failed.
         return np.zeros((1, 0), dtype=np.int64), np.zeros_like(cell)
 
-    labels = np.column_stack([column.of_cell[cell] for column in columns])
-    groups, row = np.unique(labels, axis=0, return_inverse=True)
-    return groups, row
+    # One number for each combination of labels sorts many times faster than their rows.
+    shape = [len(column.labels) for column in columns]
+    keys = np.ravel_multi_index([column.of_cell[cell] for column in columns], shape)
+    distinct_keys, row = np.unique(keys, return_inverse=True)
+    return np.column_stack(np.unravel_index(distinct_keys, shape)), row
 
 
 def _column(cells: Cells, name: str, place: Place) -> Column:
