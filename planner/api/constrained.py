@@ -49,6 +49,17 @@ def fitting_method(instance: Instance) -> Method:
     return problem_of(instance).solver.fitting or BY_FORMULATION
 
 
+def refutation(
+    instance: Instance, request: Request, run_method: Callable[[Method, Request], Stage]
+) -> Stage | None:
+    """Return the stage of the problem's `refuting` method, if it proves that there is no plan."""
+    method = problem_of(instance).solver.refuting
+    if method is None:
+        return None
+    stage = run_method(method, request)
+    return stage if stage.answer.infeasible or stage.stopped_by == "interrupt" else None
+
+
 def solve_relaxed(
     instance: Instance,
     request: Request,
@@ -106,7 +117,9 @@ def fitted(
 
     # A search that was stopped to leave time continues under the constraints.
     has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
-    if not evaluation.violations and not has_left_time:
+    needs_fitting = problem_of(instance).solver.needs_fitting
+    is_partly_met = needs_fitting is not None and needs_fitting(instance, relaxed.answer.plan)
+    if not evaluation.violations and not has_left_time and not is_partly_met:
         return relaxed
 
     method = fitting_method(instance)
@@ -119,7 +132,7 @@ def fitted(
 
     method = replace(method, options={START: "the answer without the constraints"})
     fit = run_method(method, replace(request, options={START: relaxed.answer}))
-    return _merged(instance, incumbent, fit, request.tolerance)
+    return _merged(instance, incumbent, fit, request.tolerance, prefers_fit=is_partly_met)
 
 
 def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
@@ -140,9 +153,11 @@ def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
     return replace(relaxed, answer=answer, findings=findings)
 
 
-def _merged(instance: Instance, incumbent: Stage, fit: Stage, tolerance: float) -> Stage:
+def _merged(
+    instance: Instance, incumbent: Stage, fit: Stage, tolerance: float, *, prefers_fit: bool
+) -> Stage:
     """Return the better plan of both stages with their strongest bounds, and their total times."""
-    stages = [fit, incumbent] if incumbent.answer.plan is None else [incumbent, fit]
+    stages = [fit, incumbent] if incumbent.answer.plan is None or prefers_fit else [incumbent, fit]
     best = best_of(stages, sign_of(instance.problem, stages), tolerance)
     relaxed_answer, answer = incumbent.answer, best.answer
 
