@@ -86,7 +86,8 @@ def _compile(
 
     # Cells that share an entry count once in each term and row.
     shape = (len(selections), len(groups), cells.entry.max(initial=0) + 1)
-    distinct = np.unique(np.ravel_multi_index((term, row, cells.entry[cell]), shape))
+    keys = np.sort(np.ravel_multi_index((term, row, cells.entry[cell]), shape))
+    distinct = keys[np.diff(keys, prepend=-1) > 0]  # The hashing of `np.unique` is far slower.
     term, row, entry = np.unravel_index(distinct, shape)
     if quantity.summed_only_by and len(entry) > len(groups):
         message = f"`{constraint.name}` adds up several values of `{quantity.name}`"
