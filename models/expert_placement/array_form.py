@@ -10,10 +10,12 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.array_form import ArrayForm, Scores
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.constraints.rule import Rule
 from planner.models.expert_placement.costs.objectives import total_costs
 from planner.models.expert_placement.costs.replicas import by_layer
+from planner.models.expert_placement.evaluation.quantities import copies_of
 from planner.models.expert_placement.evaluation.violations import excesses
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -64,6 +66,12 @@ class ExpertMaps(ArrayForm):
         for excess in excesses(view, placed):
             feasible = feasible & (excess.amount <= 0).reshape(len(plans), -1).all(axis=1)
         return Scores(value, feasible)
+
+    def meets(self, rule: Rule, plans: IntArray) -> BoolArray:
+        """Return which maps meet a rule."""
+        view = self.view
+        placed = plans.reshape(len(plans), view.layers, view.gpus, view.slots)
+        return rule.is_met(copies_of(view, placed))
 
     def plan(self, array: IntArray) -> Placement:
         """Return the placement of a map."""

@@ -10,10 +10,17 @@ Read in this order:
 1. `formulation/load_ilp.py` and `formulation/affinity_ilp.py`: the mathematics.
 2. `methods.py`: which instance goes to which method. `common/answers.py` wraps each of them.
 3. `search/load/balance.py`, the default search, and `search/traffic/search.py`.
+   `search/load/within_rules/` fits a plan to the user's `constraints`.
 4. `baselines/`, and `reporting/`, which compares a plan with them.
 """
 
-from planner.solvers.expert_placement.methods import METHODS, verification_seconds
+from planner.solvers.expert_placement.methods import (
+    FITTING,
+    METHODS,
+    REFUTING,
+    needs_fitting,
+    verification_seconds,
+)
 from planner.solvers.expert_placement.reporting import headline
 from planner.solvers.expert_placement.reporting.figures import figures
 from planner.solvers.expert_placement.reporting.rivals import replaces_previous
@@ -21,6 +28,9 @@ from planner.solvers.problem_solver import ProblemSolver
 
 SOLVER = ProblemSolver(
     methods=METHODS,
+    fitting=FITTING,
+    refuting=REFUTING,
+    needs_fitting=needs_fitting,
     verification_seconds=verification_seconds,
     replaces_previous=replaces_previous,
     headline=headline.headline,

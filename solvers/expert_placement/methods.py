@@ -15,8 +15,10 @@ time limit. `wins_on` names a shipped instance on which the method beats all oth
 
 from collections.abc import Callable
 
+from planner.models.expert_placement.evaluation.quantities import expert_rules, trial_breaks_rules
 from planner.models.expert_placement.input.fields import LOAD_OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.proofs import partitions
 from planner.models.expert_placement.proofs.certificate import (
     PartitionCertificate,
@@ -198,6 +200,29 @@ METHODS = (
         uses_seed=True,
     ),
 )
+
+
+_WITHIN_RULES = f"{_HERE}.search.load.within_rules"
+FITTING = Method(
+    name="balance",
+    proves="bounded",
+    summary="Local search: an LP repairs each layer, and a descent keeps the `constraints`.",
+    entry=f"{_WITHIN_RULES}.fitting:fit",
+    uses_seed=True,
+    is_quick=is_small_instance,
+)
+"""The second part of `balance` under `constraints`, with which `auto` ends too."""
+REFUTING = Method(
+    name="balance",
+    proves="bounded",
+    summary="Linear program: the `constraints` on one layer.",
+    entry=f"{_WITHIN_RULES}.refutation:refute",
+)
+
+
+def needs_fitting(instance: ExpertPlacement, plan: Placement) -> bool:
+    """Return whether the plan's trial violates the `constraints`."""
+    return trial_breaks_rules(instance.view, expert_rules(instance), plan)
 
 
 def verification_seconds(instance: ExpertPlacement, answer: Answer) -> float:

@@ -17,6 +17,7 @@ from planner.solvers.rebalancing import BoolArray, Float32Array, FloatArray, Int
 from planner.solvers.rebalancing.chernoff import ChernoffBound
 from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.replicas import even_shares
+from planner.solvers.rebalancing.rows import Rows, RowSums
 
 FREE_MOVE = 0.3
 """Moves charged to a change that needs none, if the loads do not vary."""
@@ -51,6 +52,8 @@ class Constraints:
     """[L] cap on each GPU's mean load divided by its speed."""
     shares: Callable[[IntArray], FloatArray] = even_shares
     """Returns each slot's share of its expert's tokens in placements [n, G, c]."""
+    rows: Rows | None = None
+    """Linear limits on the replicas, which the start must meet."""
 
 
 class Neighbourhood:
@@ -72,6 +75,8 @@ class Neighbourhood:
         [L, G, c]: 1 if the replica in a slot took a move. Evicting it takes that move back.
     min_charged_moves
         The moves by which the gain of a change is divided if it needs fewer.
+    row_sums
+        Says which changes keep the constraints' `rows`, if there are any.
     """
 
     def __init__(self, forecast: Forecast, rules: Constraints, start: IntArray) -> None:
@@ -81,6 +86,7 @@ class Neighbourhood:
         self.moves_left = np.inf
         self.expert_count = forecast.mean_load.shape[1]
         self.min_charged_moves = _min_charged_moves(forecast)
+        self.row_sums = None if rules.rows is None else RowSums(rules.rows, self.slots)
 
         # Access codes [L, G, E]. `_access` also bars the experts that a GPU has at present.
         self._base_access = rules.is_move.astype(np.uint8)
@@ -92,6 +98,9 @@ class Neighbourhood:
 
     def swap(self, layers: IntArray, changes: np.ndarray) -> None:
         """Make swaps [n] that have no GPU in common, assuming that replicas keep their shares."""
+        if self.row_sums is not None:
+            self.row_sums.book(layers, changes["slots"], changes["experts"])
+
         # `slot_pairs` picks the two slots [n, 2] of each swap from an array [L, G, c], and
         # reversing that second axis exchanges them.
         gpus, slots_in_gpu = np.divmod(changes["slots"], self.slots.shape[2])
@@ -152,6 +161,8 @@ class Neighbourhood:
         """Adopt the layers `new` [n, G, c], and update the GPUs whose experts or shares change."""
         shares = self.rules.shares(new)
         is_changed = (new != self.slots[layers]) | (shares != self.bound.shares[layers])
+        if self.row_sums is not None:
+            self.row_sums.book_layers(layers, new)
         self.slots[layers] = new
         self.bound.shares[layers] = shares
 

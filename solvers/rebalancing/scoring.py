@@ -13,6 +13,7 @@ puts two `experts` into two `slots`; a replacement names its own twice. `state.s
 by [layer, GPU, slot], and `flat_slots` merges the last two: with c = 4, slot 1 of GPU 2 is slot 9.
 """
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import numpy as np
@@ -29,6 +30,9 @@ LAST_REPLICA_GROWTH = 1e30
 
 It is finite, because it may be divided by infinitely many moves.
 """
+
+_ChangesAt = Callable[[IntArray, IntArray, IntArray], tuple[IntArray, IntArray]]
+"""Given the table, row and column [k] of some entries, returns their slots and experts [k, 2]."""
 
 
 class _SideEffects(NamedTuple):
@@ -66,18 +70,18 @@ def best_swaps(
     if state.rules.max_time is not None:  # A cap on each GPU's mean load over its speed.
         moves[_exceeds_cap(state, layers, source, partners)] = np.inf
 
-    changes, source_slot, column = _best_entries(state, growth, moves)
-    index = np.arange(len(layers))
-    partner_number, partner_slot = np.divmod(column, slots_per_gpu)
-    partner = partners[index, partner_number]
+    def swaps_at(
+        index: IntArray, source_slot: IntArray, column: IntArray
+    ) -> tuple[IntArray, IntArray]:
+        partner_number, partner_slot = np.divmod(column, slots_per_gpu)
+        own_slot = source[index] * slots_per_gpu + source_slot
+        other_slot = partners[index, partner_number] * slots_per_gpu + partner_slot
 
-    # Each of the two slots gets the expert of the other.
-    changes["slots"] = np.transpose(
-        [source * slots_per_gpu + source_slot, partner * slots_per_gpu + partner_slot]
-    )
-    arriving, leaving = partner_experts[index, column], source_experts[index, source_slot]
-    changes["experts"] = np.transpose([arriving, leaving])
-    return changes
+        # Each of the two slots gets the expert of the other.
+        arriving, leaving = partner_experts[index, column], source_experts[index, source_slot]
+        return np.transpose([own_slot, other_slot]), np.transpose([arriving, leaving])
+
+    return _best_entries(state, layers, growth, moves, swaps_at)
 
 
 def best_replacements(state: Neighbourhood, layers: IntArray, source: IntArray) -> np.ndarray:
@@ -119,10 +123,12 @@ def _best_drops(
     of_added = side_effects.if_added[:, None]  # [n, 1, E]
     growth += of_dropped + of_added
 
-    changes, source_slot, new_expert = _best_entries(state, growth, moves)
-    changes["slots"] = (source * slots_per_gpu + source_slot)[:, None]
-    changes["experts"] = new_expert[:, None]
-    return changes
+    def drops_at(
+        index: IntArray, source_slot: IntArray, new_expert: IntArray
+    ) -> tuple[IntArray, IntArray]:
+        return _twice(source[index] * slots_per_gpu + source_slot), _twice(new_expert)
+
+    return _best_entries(state, layers, growth, moves, drops_at)
 
 
 def _best_additions(
@@ -146,10 +152,17 @@ def _best_additions(
     of_added = side_effects.if_added[of_source][..., None]  # [n, c, 1]
     growth += of_dropped + of_added
 
-    changes, source_slot, target_slot = _best_entries(state, growth, moves)
-    changes["slots"] = target_slot[:, None]
-    changes["experts"] = source_experts[index, source_slot][:, None]
-    return changes
+    def additions_at(
+        index: IntArray, source_slot: IntArray, target_slot: IntArray
+    ) -> tuple[IntArray, IntArray]:
+        return _twice(target_slot), _twice(source_experts[index, source_slot])
+
+    return _best_entries(state, layers, growth, moves, additions_at)
+
+
+def _twice(values: IntArray) -> IntArray:
+    """Return [k, 2], as a replacement names its slot and its expert."""
+    return values[:, None].repeat(2, axis=1)
 
 
 def _exceeds_cap(
@@ -256,25 +269,43 @@ def _score_into_partners(
 
 
 def _best_entries(
-    state: Neighbourhood, growth: Float32Array, moves: Float32Array
-) -> tuple[np.ndarray, IntArray, IntArray]:
-    """Find the lowest growth per move in each of n tables, which are overwritten.
+    state: Neighbourhood,
+    layers: IntArray,
+    growth: Float32Array,
+    moves: Float32Array,
+    changes_at: _ChangesAt,
+) -> np.ndarray:
+    """Return the change [n] of lowest growth per move in each of n tables, which are overwritten.
 
-    Returns the changes [n], and their rows and columns. Of a change, only `moves` and `gain` are
-    set; the gain is the decrease in the objective per move.
+    The `gain` of a change is the decrease in the objective per move.
     """
     if state.moves_left < MAX_MOVES_OF_CHANGE:
         moves[moves > state.moves_left] = np.inf
     # A change may need no move, or take some back, so the divisor has a positive lower limit.
     growth /= moves.clip(state.min_charged_moves, np.inf)
 
-    row, column = np.divmod(growth.reshape(len(growth), -1).argmin(axis=1), growth.shape[2])
-    best = (np.arange(len(row)), row, column)
-    changes = np.zeros(len(row), CHANGE)
+    best = _lowest_entries(growth)
+    if state.row_sums is not None:
+        # Where the best change breaks a row, all others with a gain are tested.
+        is_blocked = ~state.row_sums.admit(layers, *changes_at(*best))
+        is_tested = (growth < 0) & is_blocked[:, None, None]
+        tested = np.unravel_index(np.flatnonzero(is_tested), growth.shape)
+        is_admitted = state.row_sums.admit(layers[tested[0]], *changes_at(*tested))
+        growth[tested] = np.where(is_admitted, growth[tested], 0)
+        best = _lowest_entries(growth)
+
+    changes = np.zeros(len(layers), CHANGE)
     changes["gain"] = -growth[best]
     best_moves = moves[best]
     changes["moves"] = np.minimum(best_moves, MAX_MOVES_OF_CHANGE)  # Infinity is no integer.
-    return changes, row, column
+    changes["slots"], changes["experts"] = changes_at(*best)
+    return changes
+
+
+def _lowest_entries(tables: Float32Array) -> tuple[IntArray, IntArray, IntArray]:
+    """Return the table, row and column [n] of each table's minimum."""
+    row, column = np.divmod(tables.reshape(len(tables), -1).argmin(axis=1), tables.shape[2])
+    return np.arange(len(tables)), row, column
 
 
 def better(first: np.ndarray, second: np.ndarray) -> np.ndarray:

@@ -209,6 +209,11 @@ def swap_in_teams(
         changes = _best_changes(state, team_layer, source, partners)
         gain = _gains(state, team_layer, changes, price).reshape(len(active), -1)
         is_good = (gain > MIN_TEAM_GAIN * gain.max(axis=1, keepdims=True)).ravel()
+        if state.row_sums is not None:
+            good = changes[is_good]
+            is_good[is_good] = state.row_sums.admit_together(
+                team_layer[is_good], good["slots"], good["experts"]
+            )
         state.swap(team_layer[is_good], changes[is_good])
         state.bound.rescale(active)
 

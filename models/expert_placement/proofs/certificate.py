@@ -98,6 +98,15 @@ class ShortageCertificate(Certificate):
     """A layer that cannot meet the load cap, if that is the cause."""
 
 
+class ConflictCertificate(Certificate):
+    """Proof by Farkas' lemma that no placement of a layer meets `constraints`."""
+
+    kind: Literal["conflict"] = "conflict"
+    layer: Index
+    multipliers: Floats
+    """One for each row of the layer: its slots, experts, groups and moves, and then its rules."""
+
+
 CERTIFICATES = (
     PeakCertificate,
     WindowCertificate,
@@ -105,4 +114,5 @@ CERTIFICATES = (
     FanOutCertificate,
     PriceCertificate,
     ShortageCertificate,
+    ConflictCertificate,
 )

@@ -17,9 +17,11 @@ from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import CheckedBound
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import keeps_digits, lower, upper
+from planner.models.expert_placement.evaluation.quantities import expert_rules
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.proofs import packings, partitions
 from planner.models.expert_placement.proofs.certificate import (
+    ConflictCertificate,
     FanOutCertificate,
     PartitionCertificate,
     PeakCertificate,
@@ -35,6 +37,7 @@ from planner.models.expert_placement.proofs.locality.windows import (
     levels,
 )
 from planner.models.expert_placement.proofs.peaks import layers as peak_layers
+from planner.models.expert_placement.proofs.rule_conflicts import layer_rows, rule_conflict
 from planner.models.expert_placement.proofs.shared_replicas import ReplicaDemand
 from planner.models.expert_placement.view import View
 
@@ -54,6 +57,8 @@ def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> Ch
     match certificate:
         case ShortageCertificate():
             return _check_shortage(view, certificate.layer)
+        case ConflictCertificate():
+            return _check_conflict(instance, certificate)
         # `shortage` finds, by counting, that slots, memory, pins or moves allow no placement.
         case _ if shortage(view) is not None:
             return refused("certificate-kind", "there is no placement to bound")
@@ -119,6 +124,23 @@ def _check_shortage(view: View, layer: int | None) -> CheckedBound:
 
     if reason is None:
         return refused("certificate-value", "the certificate shows no shortage")
+    return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))
+
+
+def _check_conflict(instance: ExpertPlacement, certificate: ConflictCertificate) -> CheckedBound:
+    """Verify that no placement of a layer meets `constraints`."""
+    view, layer, multipliers = instance.view, certificate.layer, certificate.multipliers
+    rules = expert_rules(instance)
+    if not rules or layer >= view.layers:
+        return refused("certificate-shape", f"there are no constraints on MoE layer {layer}")
+
+    rows = layer_rows(view, rules, layer)
+    if len(multipliers) != len(rows.lower) or not keeps_digits(multipliers):
+        return refused("certificate-shape", "the multipliers do not match the rows of the layer")
+
+    reason = rule_conflict(rules, layer, rows, multipliers)
+    if reason is None:
+        return refused("certificate-value", "the certificate shows no conflict")
     return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))
 
 

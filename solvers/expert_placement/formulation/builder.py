@@ -35,7 +35,7 @@ from planner.models.expert_placement.proofs.peaks.layers import layer_bounds
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
-from planner.solvers.expert_placement.formulation.copies import Index, counts_of_plan
+from planner.solvers.expert_placement.formulation.copies import CopyEntries, Index, counts_of_plan
 from planner.solvers.expert_placement.formulation.decoding import chosen_parts, load_placement
 from planner.solvers.expert_placement.formulation.load_ilp import (
     PRICING_CONSTRAINTS,
@@ -242,6 +242,7 @@ def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulat
         library="pulp",
         model=moves.copies.model,
         variables={"copies": moves.copies},
+        quantities={"copies": CopyEntries(view, moves.copies)},
         objective=view.fields.objective,
         unit=str(OBJECTIVES[view.fields.objective].unit),
         accuracy="restriction",
@@ -326,6 +327,7 @@ def _formulation(
         library=library,
         model=model,
         variables=name_variables({"copies": by_key}),
+        quantities={"copies": CopyEntries(view, by_key)},
         objective=objective,
         unit=str(OBJECTIVES[objective].unit),
         scale=scale,

@@ -8,7 +8,7 @@ import itertools
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from planner.models.expert_placement.costs.replicas import replicas_by_gpu
+from planner.models.expert_placement.evaluation.quantities import copies_of
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 from planner.solvers.formulation import Assignment
@@ -19,8 +19,22 @@ Index = tuple[int, int, int]
 
 def counts_of_plan(view: View, copies: Mapping[Index, Any], plan: Placement) -> Assignment:
     """Return the value that a plan gives to each of some `copies`."""
-    counts = replicas_by_gpu(plan.by_gpu(view), view.experts)
+    counts = copies_of(view, plan.by_gpu(view)).reshape(view.layers, view.gpus, view.experts)
     return [(variable, int(counts[index])) for index, variable in copies.items()]
+
+
+class CopyEntries:
+    """The variables by entry of the quantity `copies`, given them by layer, expert and GPU."""
+
+    def __init__(self, view: View, variables: Mapping[tuple[int, int, int], Any]) -> None:
+        self._view = view
+        self._variables = variables
+
+    def __getitem__(self, entry: int) -> Any:
+        view = self._view
+        layer_and_gpu, expert = divmod(entry, view.experts)
+        layer, gpu = divmod(layer_and_gpu, view.gpus)
+        return self._variables[layer, expert, int(view.working[gpu])]
 
 
 class LazyCopies(Mapping[tuple[int, int, int], Any]):

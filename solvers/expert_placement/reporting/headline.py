@@ -27,12 +27,13 @@ from planner.models.expert_placement.evaluation.memory_verdict import (
     held_requests,
     shortfall_of,
 )
+from planner.models.expert_placement.evaluation.quantities import expert_rules
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.reporting.engine_advice import sglang_refusal
 from planner.models.expert_placement.view import View
-from planner.solvers.expert_placement.common.scores import score, scored_placement
+from planner.solvers.expert_placement.common.scores import score, scored_placement, with_valid_trial
 from planner.solvers.expert_placement.reporting.balance import balance_headline, uncompared_headline
 from planner.solvers.expert_placement.reporting.traffic import traffic_headline
 from planner.solvers.expert_placement.reporting.wording import LEVEL_TOLERANCE
@@ -54,8 +55,11 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
     if not instance.balances:
         return _completed(traffic_headline(view, plan, outcome), instance, plan, outcome)
 
+    rules = expert_rules(instance)
+    plan = with_valid_trial(view, rules, plan)
+
     def compared() -> Headline:
-        parts = balance_headline(view, plan, outcome)
+        parts = balance_headline(view, plan, outcome, rules)
         return _completed(parts, instance, plan, outcome, is_compared=True)
 
     draft = uncompared_headline(view, plan, outcome, may_be_fitted=view.current is not None)
@@ -75,7 +79,7 @@ def _completed(
     overview = list(_overview_rows(view, plan, outcome))
     server = server_of(view, outcome.metrics.get("memory_per_gpu"))
     details = [*_cache_rows(server), *_migration_rows(view, outcome), *parts.details]
-    parts = replace(parts, overview=overview, details=details)
+    parts = replace(parts, overview=overview, details=details, is_within_constraints=True)
 
     # `topology.gpu_memory` is not a constraint, so a feasible plan may exceed it.
     if shortfall := shortfall_of(server):

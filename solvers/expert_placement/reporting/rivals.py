@@ -9,8 +9,9 @@ ones, which are *held out*. `test_view` is the view of the instance with that di
 has the earlier steps, and `evaluation` the held-out ones, or `None` if there are none.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -18,10 +19,12 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.base.performance import Practice
+from planner.models.constraints.rule import Rule
 from planner.models.expert_placement.costs.layer_time import has_layer_time
 from planner.models.expert_placement.costs.loads import shares_of
 from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
-from planner.models.expert_placement.evaluation.violations import constraint_violations
+from planner.models.expert_placement.evaluation.quantities import meets_rules
+from planner.models.expert_placement.evaluation.violations import VIOLATIONS, constraint_violations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
@@ -64,6 +67,21 @@ def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
     if method == "eplb" or (is_default and method != CONTIGUOUS.method):
         placed = contiguous(view)
         yield Rival(CONTIGUOUS, placed, shares_of(view, placed))
+
+
+def ruled_out_baselines(
+    view: View, test_view: View, method: str, rules: Sequence[Rule]
+) -> list[Baseline]:
+    """Return the first baseline that violates a rule, if any, with a plan that shows which."""
+    if not rules:
+        return []
+
+    for baseline, placed, _ in rivals(view, test_view, method):
+        has_same_slots = placed.shape[2] == view.slots
+        if has_same_slots and not meets_rules(view, rules, placed):
+            plan = partial(Placement, experts=placed.reshape(view.layers, -1))
+            return [Baseline(name=baseline.name, plan=plan, exempt=list(VIOLATIONS))]
+    return []
 
 
 def eplb_variants(view: View) -> Iterator[Rival]:

@@ -19,10 +19,10 @@ from planner.models.expert_placement.costs.objectives import moves
 from planner.models.expert_placement.view import View, holdings
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.load.migration_start import repair_current
-from planner.solvers.expert_placement.search.load.step_search import constraints, step_forecast
-from planner.solvers.rebalancing.forecast import Forecast
+from planner.solvers.expert_placement.search.load.step_search import constraints, objective_forecast
 from planner.solvers.rebalancing.neighbourhood import Neighbourhood
 from planner.solvers.rebalancing.replicas import even_shares
+from planner.solvers.rebalancing.rows import Rows
 from planner.solvers.rebalancing.search import THOROUGH, Effort, descend
 
 SOURCES = 4
@@ -58,6 +58,7 @@ def plan_migration(
     run: Run,
     start: IntArray | None = None,
     depth: Effort = THOROUGH,
+    rows: Rows | None = None,
 ) -> IntArray | None:
     """Return a placement with low peaks and few moves; `None` if no candidate meets the limits.
 
@@ -73,10 +74,12 @@ def plan_migration(
         The result of `repair_current`, if the caller already has it.
     depth
         How much of its neighbourhood the descent searches.
+    rows
+        The user's rules, which `fresh` and a given `start` must meet.
     """
     if start is None:
         start = repair_current(view, fresh)
-    trajectories = _descend_from(view, start, depth, run)
+    trajectories = _descend_from(view, start, depth, run, rows)
     may_use_fresh = _may_use_fresh(view, run)
 
     candidates = []
@@ -107,12 +110,12 @@ def _may_use_fresh(view: View, run: Run) -> bool:
     return True  # Moves are free.
 
 
-def _descend_from(view: View, start: IntArray, depth: Effort, run: Run) -> list[list[IntArray]]:
+def _descend_from(
+    view: View, start: IntArray, depth: Effort, run: Run, rows: Rows | None
+) -> list[list[IntArray]]:
     """Return, for each layer, the placements [G, c] that a descent from `start` passes through."""
-    # The descent works on a forecast of the loads: a model fitted to the recorded steps, or else
-    # the total loads without any variation. `state` is its placement, with the limits on changes.
-    forecast = step_forecast(view) if view.sums_steps else Forecast.exact(view.profile.weights)
-    state = Neighbourhood(forecast, constraints(view, start, view.held_now), start)
+    limits = constraints(view, start, view.held_now, rows=rows)
+    state = Neighbourhood(objective_forecast(view), limits, start)
 
     # The moves that made `start` feasible are already spent.
     budget = view.fields.limits.moves

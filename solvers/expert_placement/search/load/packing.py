@@ -13,11 +13,13 @@ Moves may have a price, which is added to the objective (`view.move_price` per m
 
 import math
 import time
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.constraints.rule import Rule
 from planner.models.expert_placement.costs.loads import split_peaks
 from planner.models.expert_placement.costs.objectives import layer_costs, moves
 from planner.models.expert_placement.plan import Placement, contiguous
@@ -32,15 +34,22 @@ from planner.solvers.expert_placement.common.answers import NO_GROUP_ASSIGNMENT,
 from planner.solvers.expert_placement.common.pins import GroupAssignmentError
 from planner.solvers.expert_placement.common.symmetry import relabelled
 from planner.solvers.expert_placement.formulation.decoding import load_placement
+from planner.solvers.expert_placement.formulation.layer_rules import (
+    add_rule_rows,
+    has_integer_factors,
+)
 from planner.solvers.expert_placement.formulation.load_ilp import build_load_ilp
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
 from planner.solvers.expert_placement.search.load import balance
 from planner.solvers.expert_placement.search.load.replica_duals import peak_certificate
 from planner.solvers.expert_placement.search.load.stages.finishing import finish_answer, with_shares
 from planner.solvers.expert_placement.search.load.stages.quick_start import quick_placement
+from planner.solvers.rebalancing.policy import preserve_slots
 
 DEFAULT_SECONDS = 60.0
 """Seconds for all programs together if there is no time limit."""
+DEFAULT_SECONDS_WITH_RULES = 3.0
+"""The same under `constraints`, where most layers need a program."""
 MAX_TIME_SHARE = 0.9
 """Largest share of the remaining time that one program gets."""
 _SOLVER_TOLERANCE = 1e-9
@@ -53,29 +62,50 @@ _ROUNDING = 1e-12
 def solve(view: View, run: Run) -> Answer:
     """Run the local search, then solve the program for each layer that still has a gap."""
     bounds = _LayerBounds(view, run)
-    initial_proof = bounds.certificate()
-    placed, heuristic_answer = _solve_heuristically(view, initial_proof, bounds, run)
+    heuristic_answer = _solve_heuristically(view, bounds.certificate(), bounds, run)
+    ilp_run = run.part(seconds=DEFAULT_SECONDS) if run.remaining() is None else run
+    return _close_gaps(view, (), heuristic_answer, bounds, ilp_run)
 
-    # `placed` was found without regard to moves, so continue from the answer's plan if it has one.
-    # Otherwise a layer costs infinity until a program places it.
+
+def within_rules(view: View, rules: Sequence[Rule], heuristic_answer: Answer, run: Run) -> Answer:
+    """Run phases 2 and 3 with the user's rules, which the plan of the given answer meets."""
+    bounds = _LayerBounds(view, run)
+    if isinstance(heuristic_answer.plan, Placement):
+        bounds.try_to_prove(heuristic_answer.plan.by_gpu(view), list(range(view.layers)))
+    ilp_run = run.part(seconds=DEFAULT_SECONDS_WITH_RULES) if run.remaining() is None else run
+    return _close_gaps(view, rules, heuristic_answer, bounds, ilp_run)
+
+
+def _close_gaps(
+    view: View,
+    rules: Sequence[Rule],
+    heuristic_answer: Answer,
+    bounds: "_LayerBounds",
+    ilp_run: Run,
+) -> Answer:
+    """Run phase 3, within the time of `ilp_run`."""
+    run = bounds.run
+
+    # Without a plan to continue from, a layer costs infinity until a program places it.
     heuristic_plan = heuristic_answer.plan
+    placed = contiguous(view)
     costs = np.full(view.layers, np.inf)
     if isinstance(heuristic_plan, Placement):
         placed = heuristic_plan.by_gpu(view).copy()
         costs = _costs_by_layer(view, placed, heuristic_plan.shares)
     is_placed = np.full(view.layers, heuristic_plan is not None)
 
-    # Phase 3. A block is a list of the layers that are solved in one program.
+    # A block is a list of the layers that are solved in one program.
     blocks = _unsolved_blocks(view, has_gap=costs > bounds.lower * (1 + run.budget.gap))
-    ilp_run = run.part(seconds=DEFAULT_SECONDS) if run.remaining() is None else run
     solver_bound = float(bounds.lower.sum())
     outcomes = []
     for index, layers in enumerate(blocks):
         if ilp_run.stopping():
             break
 
-        is_integral = has_integer_loads(view, layers)
+        is_integral = has_integer_loads(view, layers) and has_integer_factors(rules)
         program, variables = build_load_ilp(view, layers, bounds.lower, is_integral=is_integral)
+        add_rule_rows(program, view, rules, layers, variables)
         outcome = program.solve(ilp_run.part(_time_share(blocks_left=len(blocks) - index)))
         outcomes.append(outcome)
         if outcome.status is Status.INFEASIBLE and heuristic_plan is None:
@@ -98,10 +128,14 @@ def solve(view: View, run: Run) -> Answer:
 
     # `relabelled` renumbers interchangeable GPUs to save moves. `with_shares` builds the answer,
     # and optimises how tokens are divided among replicas if the instance allows uneven shares.
-    answer = with_shares(view, relabelled(view, placed), bounds.certificate(), run)
+    if not rules:  # They may tell such GPUs apart.
+        placed = relabelled(view, placed)
+    elif view.current is not None:
+        placed = preserve_slots(placed, view.current)
+    answer = with_shares(view, placed, bounds.certificate(), run)
 
     # `run.better` keeps a plan that was reported earlier if its objective is closer to the bound.
-    best_answer = run.better(answer, initial_proof.bound)
+    best_answer = run.better(answer, bounds.initial_proof.bound)
     if not outcomes:
         return best_answer
 
@@ -144,17 +178,17 @@ def _unsolved_blocks(view: View, has_gap: BoolArray) -> list[list[int]]:
 
 def _solve_heuristically(
     view: View, proof: PeakCertificate, bounds: "_LayerBounds", run: Run
-) -> tuple[IntArray, Answer]:
-    """Run phases 1 and 2, which raise `bounds`; return a placement and an answer with `proof`.
+) -> Answer:
+    """Run phases 1 and 2, which raise `bounds`; return an answer with `proof`.
 
     The answer has no plan if none was found within the pins (experts that the user has fixed to
-    GPUs) and the limits on moves. The placement is then merely a placeholder.
+    GPUs) and the limits on moves.
     """
     try:
         initial = quick_placement(view, run)
         placed = balance.improve_placement(view, initial, balance.ITERATIONS, run)
     except GroupAssignmentError:  # The expert groups could not be assigned to nodes.
-        return contiguous(view), Answer(certificate=proof, notes=(NO_GROUP_ASSIGNMENT,))
+        return Answer(certificate=proof, notes=(NO_GROUP_ASSIGNMENT,))
     answer = finish_answer(view, placed, proof, run)
     run.report("search", answer=answer, bound=proof.bound)
 
@@ -164,7 +198,7 @@ def _solve_heuristically(
         placed = bounds.optimise_step_load(placed.copy())
         answer = finish_answer(view, placed, proof, run)
     bounds.try_to_prove(placed, list(range(view.layers)))
-    return placed, answer
+    return answer
 
 
 class _LayerBounds:
@@ -172,6 +206,8 @@ class _LayerBounds:
 
     Attributes
     ----------
+    initial_proof
+        The certificate of the bounds that need no enumeration.
     lower
         [L] the best bound so far; at first the one that needs no enumeration.
     exhausted
@@ -181,7 +217,7 @@ class _LayerBounds:
     def __init__(self, view: View, run: Run) -> None:
         self.view = view
         self.run = run
-        self._initial_proof, self.lower = peak_certificate(view, run)
+        self.initial_proof, self.lower = peak_certificate(view, run)
         self.exhausted = np.zeros(view.layers)
 
     def optimise_step_load(self, placed: IntArray) -> IntArray:
@@ -223,7 +259,7 @@ class _LayerBounds:
         return PeakCertificate(
             bound=load_bound(self.view, self.lower),
             exhausted=self.exhausted if self.exhausted.any() else None,
-            multipliers=self._initial_proof.multipliers,
+            multipliers=self.initial_proof.multipliers,
         )
 
     def _exceeds_bound(self, layer: int, cost: float) -> bool:

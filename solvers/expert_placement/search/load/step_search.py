@@ -21,6 +21,7 @@ from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.groups import group_mask, reassign_groups
 from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
 from planner.solvers.rebalancing.replicas import apportion, even_shares
+from planner.solvers.rebalancing.rows import Rows
 from planner.solvers.rebalancing.search import QUICK, THOROUGH, Effort, descend, swap_in_teams
 
 STEADY_SLACK = 0.005
@@ -36,6 +37,11 @@ def step_forecast(view: View) -> Forecast:
     """Return the forecast of the loads that is fitted to the recorded steps."""
     layers = [view.profile.by_step(layer) for layer in range(view.layers)]  # Each is [step, E].
     return Forecast.fitted(layers, view.model.groups or 1)
+
+
+def objective_forecast(view: View) -> Forecast:
+    """Return `step_forecast` if each step has its own peak, and else the total loads."""
+    return step_forecast(view) if view.sums_steps else Forecast.exact(view.profile.weights)
 
 
 def _nodes_and_groups(view: View) -> tuple[int, int]:
@@ -54,11 +60,12 @@ def constraints(
     placed: IntArray,
     current: BoolArray | None = None,
     caps: FloatArray | None = None,
+    rows: Rows | None = None,
 ) -> Constraints:
     """Return the constraints on a descent from `placed`.
 
     `current` [L, G, E] says which experts each GPU has already; without it, no moves are counted.
-    `caps` [L] limit each layer's `load`.
+    `caps` [L] limit each layer's `load`, and `rows` are the user's rules.
     """
     # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`.
     nodes, groups = _nodes_and_groups(view)
@@ -73,6 +80,7 @@ def constraints(
         max_time=caps,
         # A serving engine may have its own rule for dividing an expert's tokens among its replicas.
         shares=view.planning_rule.shares if view.planning_rule else even_shares,
+        rows=rows,
     )
 
 

@@ -52,7 +52,7 @@ def _too_few_moves_note(view: View) -> str:
     return f"No plan was found that keeps {requirement} within `limits.{limit}`."
 
 
-def with_shares(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> Answer:
+def with_shares(view: View, placed: IntArray, proof: PeakCertificate | None, run: Run) -> Answer:
     """Return the answer for a placement, with the best shares where they may be uneven."""
     if view.fields.split != "uneven":
         return answer_of(view, placed, proof)

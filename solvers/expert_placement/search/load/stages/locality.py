@@ -33,7 +33,7 @@ def with_faster_layers(view: View, answer: Answer, run: Run) -> Answer:
         return answer
 
     balanced = plan.by_gpu(view)
-    placed = _faster_of_each_layer(view, balanced, run)
+    placed = _with_grouped_layers(view, balanced, run)
     grouped_layers = int((placed != balanced).any(axis=(1, 2)).sum())
     if not grouped_layers:
         return answer
@@ -41,7 +41,7 @@ def with_faster_layers(view: View, answer: Answer, run: Run) -> Answer:
     # The trial stands for the plan, so it takes the same step without the held-out loads.
     trial = plan.trial
     if trial is not None and view.trial is not None:
-        regrouped = _faster_of_each_layer(view.trial, trial.experts.reshape(placed.shape), run)
+        regrouped = _with_grouped_layers(view.trial, trial.experts.reshape(placed.shape), run)
         trial = trial.model_copy(update={"experts": regrouped.reshape(view.layers, -1)})
 
     note = (
@@ -64,24 +64,29 @@ def _loses_to_hierarchical_eplb(view: View, plan: Placement) -> bool:
     plan_time = score("layer_time", test_view, placed, shares)
 
     # Engines split tokens evenly among the replicas that their own EPLB places.
-    eplb = eplb_placement(_with_groups_on_nodes(view), test_view.profile.loads)
+    eplb = eplb_placement(with_groups_on_nodes(view), test_view.profile.loads)
     eplb_time = score("layer_time", test_view, eplb, shares=None)
     return 1 - eplb_time / plan_time > min_saving(view)
 
 
-def _faster_of_each_layer(view: View, balanced: IntArray, run: Run) -> IntArray:
+def _with_grouped_layers(view: View, balanced: IntArray, run: Run) -> IntArray:
     """Return `balanced` [L, G, c], with the layers of a quick grouped plan that are faster."""
-    grouped_view = _with_groups_on_nodes(view)
+    grouped_view = with_groups_on_nodes(view)
     start = quick_placement(grouped_view, run)
     improved = minimise_step_load(grouped_view, [start], run, depth=QUICK)
     grouped = with_few_moves(grouped_view, improved, run, QUICK)
     assert grouped is not None  # Moves have no limit.
+    return faster_of_each_layer(view, balanced, grouped)
 
+
+def faster_of_each_layer(view: View, balanced: IntArray, grouped: IntArray) -> IntArray:
+    """Return the placement [L, G, c] that takes each layer from the faster of two."""
     is_faster = _times(view, grouped) < _times(view, balanced)
     return np.where(is_faster[:, None, None], grouped, balanced)
 
 
-def _with_groups_on_nodes(view: View) -> View:
+def with_groups_on_nodes(view: View) -> View:
+    """Return the view in which each group of experts must stay on one node."""
     return replace(view, confined_groups=view.node_groups)
 
 
