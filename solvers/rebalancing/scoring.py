@@ -22,6 +22,7 @@ from planner.solvers.rebalancing import BoolArray, Float32Array, IntArray
 from planner.solvers.rebalancing.chernoff import fast_exp
 from planner.solvers.rebalancing.neighbourhood import CHANGE, Neighbourhood, flat_slots
 from planner.solvers.rebalancing.replicas import tally
+from planner.solvers.rebalancing.rows import RowSums
 
 MAX_MOVES_OF_CHANGE = 2
 """A swap makes two GPUs fetch a replica."""
@@ -30,6 +31,8 @@ LAST_REPLICA_GROWTH = 1e30
 
 It is finite, because it may be divided by infinitely many moves.
 """
+TESTED_GAIN_SHARES = (0.7, 0.0)
+"""Changes are tested against rows in rounds, down to these shares of their table's best gain."""
 
 _ChangesAt = Callable[[IntArray, IntArray, IntArray], tuple[IntArray, IntArray]]
 """Given the table, row and column [k] of some entries, returns their slots and experts [k, 2]."""
@@ -284,16 +287,11 @@ def _best_entries(
     # A change may need no move, or take some back, so the divisor has a positive lower limit.
     growth /= moves.clip(state.min_charged_moves, np.inf)
 
-    best = _lowest_entries(growth)
     if state.row_sums is not None:
-        # Where the best change breaks a row, all others with a gain are tested.
-        is_blocked = ~state.row_sums.admit(layers, *changes_at(*best))
-        is_tested = (growth < 0) & is_blocked[:, None, None]
-        tested = np.unravel_index(np.flatnonzero(is_tested), growth.shape)
-        is_admitted = state.row_sums.admit(layers[tested[0]], *changes_at(*tested))
-        growth[tested] = np.where(is_admitted, growth[tested], 0)
-        best = _lowest_entries(growth)
+        _forbid_breaking_rows(state.row_sums, layers, growth, changes_at)
 
+    row, column = np.divmod(growth.reshape(len(growth), -1).argmin(axis=1), growth.shape[2])
+    best = (np.arange(len(row)), row, column)
     changes = np.zeros(len(layers), CHANGE)
     changes["gain"] = -growth[best]
     best_moves = moves[best]
@@ -302,10 +300,22 @@ def _best_entries(
     return changes
 
 
-def _lowest_entries(tables: Float32Array) -> tuple[IntArray, IntArray, IntArray]:
-    """Return the table, row and column [n] of each table's minimum."""
-    row, column = np.divmod(tables.reshape(len(tables), -1).argmin(axis=1), tables.shape[2])
-    return np.arange(len(tables)), row, column
+def _forbid_breaking_rows(
+    row_sums: RowSums, layers: IntArray, growth: Float32Array, changes_at: _ChangesAt
+) -> None:
+    """Take the gain from changes that break a row, until the best of each table keeps them all."""
+    lowest = growth.min(axis=(1, 2), initial=0)
+    for share in TESTED_GAIN_SHARES:
+        is_tested = growth < share * lowest[:, None, None]
+        is_tested[lowest == 0] = False
+        tested = np.unravel_index(np.flatnonzero(is_tested), growth.shape)
+        table = tested[0]
+
+        is_admitted = row_sums.admit(layers[table], *changes_at(*tested))
+        growth[tested] = np.where(is_admitted, growth[tested], 0)
+        lowest[table[is_admitted]] = 0
+        if not lowest.any():
+            return
 
 
 def better(first: np.ndarray, second: np.ndarray) -> np.ndarray:

@@ -20,7 +20,7 @@ from planner.solvers.rebalancing.neighbourhood import Neighbourhood
 from planner.solvers.rebalancing.rows import Rows
 from planner.solvers.rebalancing.search import THOROUGH, Effort, descend, swap_in_teams
 
-SHORT = Effort(patience=4, partners=352)
+SHORT = Effort(patience=2, partners=160)
 """The first descent, which is the only one on a large model unless the user gives time."""
 MIN_RESTARTS = 2
 """Restarts of a search that goes beyond the first descent."""
