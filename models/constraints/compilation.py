@@ -58,7 +58,9 @@ def constraint_issues(instance: Instance, quantities: Sequence[PlanQuantity]) ->
 
     for index, constraint in enumerate(constraints):
         try:
-            _compile(instance, quantities, constraint)
+            rule = _compile(instance, quantities, constraint)
+            if refusal := rule.quantity.refuses_rule(rule):
+                raise _InvalidConstraintError("constraint-unsupported", (), *refusal)
         except _InvalidConstraintError as error:
             place = ("constraints", index, *error.place)
             yield Issue(code=error.code, loc=place, message=error.message, fix=error.fix)
@@ -84,7 +86,8 @@ def _compile(
 
     # Cells that share an entry count once in each term and row.
     shape = (len(selections), len(groups), cells.entry.max(initial=0) + 1)
-    distinct = np.unique(np.ravel_multi_index((term, row, cells.entry[cell]), shape))
+    keys = np.sort(np.ravel_multi_index((term, row, cells.entry[cell]), shape))
+    distinct = keys[np.diff(keys, prepend=-1) > 0]  # The hashing of `np.unique` is far slower.
     term, row, entry = np.unravel_index(distinct, shape)
     if quantity.summed_only_by and len(entry) > len(groups):
         message = f"`{constraint.name}` adds up several values of `{quantity.name}`"
@@ -257,9 +260,11 @@ def _groups(constraint: Constraint, cells: Cells, cell: IntArray) -> tuple[IntAr
     if not columns or not len(cell):  # An empty sum is 0, as on a link that has failed.
         return np.zeros((1, 0), dtype=np.int64), np.zeros_like(cell)
 
-    labels = np.column_stack([column.of_cell[cell] for column in columns])
-    groups, row = np.unique(labels, axis=0, return_inverse=True)
-    return groups, row
+    # One number for each combination of labels sorts many times faster than their rows.
+    shape = [len(column.labels) for column in columns]
+    keys = np.ravel_multi_index([column.of_cell[cell] for column in columns], shape)
+    distinct_keys, row = np.unique(keys, return_inverse=True)
+    return np.column_stack(np.unravel_index(distinct_keys, shape)), row
 
 
 def _column(cells: Cells, name: str, place: Place) -> Column:
