@@ -15,6 +15,8 @@ class Column(NamedTuple):
     labels: Sequence[str]
     of_cell: IntArray
     """The position of each cell's label in `labels`."""
+    aliases: Mapping[str, str] = {}
+    """Further names of some labels, such as `last` for the number of the last stage."""
 
 
 class Cells(NamedTuple):
@@ -28,6 +30,8 @@ class Cells(NamedTuple):
     counts such an entry once in each row."""
     dimension: Dimension | None = None
     """`None` for a bare number."""
+    is_of_one_plan: bool = False
+    """Whether it lacks the cells of some labels, which `for_each` then skips."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,6 +47,8 @@ class PlanQuantity:
     values: Callable[[Any, Any, Evaluation], FloatArray | None]
     """Given an instance, a plan and its evaluation, returns the vector in base units, or `None` if
     the plan does not determine it."""
+    for_plan: "Callable[[Any], PlanQuantity] | None" = None
+    """If plans differ in their entries, returns the quantity with the cells of a given plan."""
     is_integer: bool = False
     only_upper_limits: bool = False
     """Whether it takes neither `at_least`, `equals` nor negative factors."""

@@ -41,7 +41,7 @@ def with_rule_violations(
 ) -> Evaluation:
     """Add the violated rules to an evaluation that has ignored them."""
     broken: list[Violation] = []
-    for rule in rules_of(instance, model.quantities):
+    for rule in rules_of(instance, model.quantities, plan):
         broken += _violations(rule, rule.quantity.values(instance, plan, evaluation))
     if not broken:
         return evaluation

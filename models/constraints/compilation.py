@@ -7,6 +7,7 @@ import numpy as np
 from pydantic_core import PydanticCustomError
 
 from planner.models.base.arrays import BoolArray, IntArray
+from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue, PicklableError, repeated
 from planner.models.base.field_errors import field_error, fix_of
 from planner.models.base.instance import Instance
@@ -46,8 +47,15 @@ class _InvalidConstraintError(PicklableError):
         self.code, self.place, self.message, self.fix = code, place, message, fix
 
 
-def rules_of(instance: Instance, quantities: Sequence[PlanQuantity]) -> list[Rule]:
-    """Return the rules of a validated instance, without those that are off."""
+def rules_of(
+    instance: Instance, quantities: Sequence[PlanQuantity], plan: Plan | None = None
+) -> list[Rule]:
+    """Return the rules of a validated instance, without those that are off.
+
+    Give the `plan` to which they will be applied, since its shape may decide their rows.
+    """
+    if plan is not None:
+        quantities = [each.for_plan(plan) if each.for_plan else each for each in quantities]
     return [_compile(instance, quantities, each) for each in constraints_of(instance)]
 
 
@@ -81,6 +89,8 @@ def _compile(
     cell = np.concatenate(selections)
     term = np.repeat(np.arange(len(selections)), [len(each) for each in selections])
     groups, row = _groups(constraint, cells, cell)
+    if cells.is_of_one_plan and constraint.for_each and not len(cell):
+        lower, upper = -math.inf, math.inf
 
     # Cells that share an entry count once in each term and row.
     shape = (len(selections), len(groups), cells.entry.max(initial=0) + 1)
@@ -241,12 +251,12 @@ def _selected_labels(patterns: Sequence[str], name: str, column: Column, place: 
     is_selected = np.zeros(len(column.labels), dtype=bool)
     for pattern in patterns:
         try:
-            matches = matching_labels(pattern, column.labels)
+            matches = matching_labels(column.aliases.get(pattern, pattern), column.labels)
         except PydanticCustomError as error:
             raise _located(error, place) from None
 
         if not matches.any():
-            raise _unknown(name, pattern, column.labels, place)
+            raise _unknown(name, pattern, [*column.labels, *column.aliases], place)
         is_selected |= matches
     return is_selected
 

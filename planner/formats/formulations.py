@@ -91,7 +91,7 @@ def built_with_rules(
     from planner.solvers.rule_rows import add_rules
 
     formulation = builder.build(instance, *plan, **options)
-    add_rules(formulation, rules_of(instance, get(instance.problem).model.quantities))
+    add_rules(formulation, rules_of(instance, get(instance.problem).model.quantities, *plan))
     return formulation
 
 
