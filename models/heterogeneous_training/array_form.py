@@ -8,10 +8,12 @@ The instance must have a transformer `model`.
 import numpy as np
 
 from planner.models.base.array_form import ArrayForm, Scores
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.constraints.rule import Rule
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.evaluation.quantities import LAYERS, plan_values
 from planner.models.heterogeneous_training.evaluation.structure import has_short_stage
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -90,6 +92,14 @@ class LayerPartitions(ArrayForm):
             value[is_measured] = evaluation.objective.value
             feasible[is_measured] = not evaluation.violations
         return Scores(value, feasible)
+
+    def meets(self, rule: Rule, plans: IntArray) -> BoolArray:
+        """Return which partitions meet a rule; `around` decides those on GPUs and TP degrees."""
+        if rule.quantity.name == LAYERS:
+            return rule.is_met(plans.astype(float))
+        values = plan_values(rule.quantity.name, self._view.given, self._around)
+        assert values is not None
+        return np.full(len(plans), rule.is_met(values))
 
     def plan(self, array: IntArray) -> PipelinePlan:
         """Return the pipeline with these layers."""

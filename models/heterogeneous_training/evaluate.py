@@ -6,6 +6,7 @@ their own evaluators: `scattered` devices, which a plan puts in a grid, and a `g
 """
 
 import math
+from collections.abc import Sequence
 from itertools import pairwise
 
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
@@ -27,6 +28,7 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan
 from planner.models.heterogeneous_training.search_space.placements import (
+    QUOTA_SCOPE,
     SCOPE,
     is_contiguous_placement,
 )
@@ -77,19 +79,24 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
     if not math.isfinite(iteration.time):  # Some GPUs that must communicate cannot.
         return _without_time(instance, [*violations, *fabric_violations(iteration)])
 
-    # A lower bound holds only for the plans that the searches consider, so the evaluation names the
-    # plan's `scope`. `SCOPE` is that of the searches.
-    is_contiguous = is_contiguous_placement(instance.view, iteration.places)
-    is_searched = is_contiguous and not _has_empty_chunk(plan)
-
     metrics = _metrics(iteration)
     return Evaluation(
         objectives=(Objective(name="iteration_time", value=iteration.time, unit="s"),),
         metrics=metrics,
         violations=tuple(violations),
-        scope=SCOPE if is_searched else "stages placed freely",
+        scope=_scope(instance, plan, iteration.places),
         warnings=tuple(warnings_of(iteration, metrics.get("mfu"))),
     )
+
+
+def _scope(instance: HeterogeneousTraining, plan: PipelinePlan, places: Sequence[Place]) -> str:
+    """Return the plan's class, since a bound holds only for the plans that a search considers."""
+    if not _has_empty_chunk(plan):
+        if is_contiguous_placement(instance.view, places):
+            return SCOPE
+        if instance.constraints and is_contiguous_placement(instance.ruled.view, places):
+            return QUOTA_SCOPE
+    return "stages placed freely"
 
 
 def _without_time(instance: HeterogeneousTraining, violations: list[Violation]) -> Evaluation:

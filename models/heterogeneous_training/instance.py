@@ -16,14 +16,17 @@ The private methods without a caller here are hooks, which the loader and the so
 """
 
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from itertools import product
 from typing import Any, Self
+
+from pydantic import PrivateAttr
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.descriptions.job import EXPERT_LOADS
+from planner.models.heterogeneous_training.evaluation.stage_limits import PipelineRules
 from planner.models.heterogeneous_training.input import implied
 from planner.models.heterogeneous_training.input.defaults import DEFAULTS
 from planner.models.heterogeneous_training.input.fields import Fields, Limits, Training
@@ -57,16 +60,31 @@ class HeterogeneousTraining(Fields):
     """
 
     _defaults = DEFAULTS
+    _rules: PipelineRules | None = PrivateAttr(default=None)
+    """Set only in a ruled instance, whose copies keep it."""
 
     @functools.cached_property
     def view(self) -> View:
         """The clusters and the job with all defaults filled in; only where there are clusters."""
-        return View(self)
+        return View(self, self._rules)
+
+    @functools.cached_property
+    def ruled(self) -> Self:
+        """The copy whose view has all `constraints`; the instance's own view ignores them."""
+        return self.ruled_by([constraint.name for constraint in self.constraints])
+
+    def ruled_by(self, names: Collection[str]) -> Self:
+        """Return a copy whose view has the constraints of these names; it needs a `model`."""
+        kept = tuple(constraint for constraint in self.constraints if constraint.name in names)
+        copy = self.model_copy(update={"constraints": kept})
+        copy._rules = PipelineRules(copy)
+        return copy
 
     def __getstate__(self) -> dict[Any, Any]:
-        """Leave out `view`, whose caches cannot be sent to another process."""
+        """Leave out the views, whose caches cannot be sent to another process."""
         state = super().__getstate__()
-        kept = {name: value for name, value in state["__dict__"].items() if name != "view"}
+        cached = ("view", "ruled")
+        kept = {name: value for name, value in state["__dict__"].items() if name not in cached}
         return state | {"__dict__": kept}
 
     @property

@@ -41,6 +41,7 @@ from planner.models.heterogeneous_training.costs.search_defaults import (
 from planner.models.heterogeneous_training.costs.search_ranges import Ranges
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
+from planner.models.heterogeneous_training.evaluation.stage_limits import PipelineRules
 from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 
@@ -85,8 +86,10 @@ class Configuration(NamedTuple):
 class View(BaseView):
     """An instance with its defaults resolved, and with caches for its costs."""
 
-    def __init__(self, given: Fields) -> None:
+    def __init__(self, given: Fields, rules: PipelineRules | None = None) -> None:
         super().__init__(given)
+        self.rules = rules
+        """The `constraints` that searches and proofs obey; only a ruled instance has them."""
         given = self.given  # The base class has removed the nodes that the user excludes.
 
         self.profiles = {
@@ -280,11 +283,20 @@ class View(BaseView):
     # The GPUs that a plan can have
 
     @functools.cached_property
+    def supplies(self) -> list[list[int]]:
+        """The GPUs of each cluster that a contiguous placement fills: all, then any quotas."""
+        gpus = [cluster.gpus for cluster in self.clusters]
+        if self.rules is None or (self.rules.quotas >= gpus).all():
+            return [gpus]
+        return [gpus, np.minimum(gpus, self.rules.quotas).astype(int).tolist()]
+
+    @functools.cached_property
     def usable(self) -> list[int]:
         """The GPUs of each cluster that one plan can have: without NICs, one NVLink domain."""
+        within_quotas = zip(self.supplies[-1], self.clusters, self.network.nics, strict=True)
         return [
-            cluster.gpus if nics else min(cluster.gpus, cluster.gpus_per_domain)
-            for cluster, nics in zip(self.clusters, self.network.nics, strict=True)
+            gpus if nics else min(gpus, cluster.gpus_per_domain)
+            for gpus, cluster, nics in within_quotas
         ]
 
     @functools.cached_property

@@ -31,6 +31,7 @@ NOT_OPTIMISED = (
 
 _SCOPES = {
     "clusters filled in turn": "stages on consecutive GPUs",
+    "clusters filled in turn up to their quotas": "stages on consecutive GPUs",
     "offered protocols": "candidate protocols",
     "offered protocols and shortened periods": "these periods and the candidate protocols",
     "offered protocols, periods and lanes": "these periods, protocols and limits on lanes",

@@ -64,6 +64,15 @@ def variants(instance: HeterogeneousTraining, method: str) -> dict[str, Heteroge
     }
 
 
+FITTING = Method(
+    name="chain",
+    proves="exact",
+    summary="Branch and bound: the default search, with the rows of `constraints`.",
+    entry=f"{_PACKAGE}.search.within_rules:solve",
+    uses_seed=True,
+    is_quick=_is_quick,
+)
+
 METHODS = (
     Method(
         name="chain",

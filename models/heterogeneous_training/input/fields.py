@@ -25,6 +25,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import ONE_OR_MORE, Count, Name, Record, Share, Text
+from planner.models.constraints.fields import Constraint
 from planner.models.costs.layout import Sharding
 from planner.models.descriptions.attention_kernels import has_head_limit, has_wide_heads
 from planner.models.descriptions.encoders import EncoderSize
@@ -350,6 +351,8 @@ class Fields(Instance):
     """The search space."""
     limits: Limits = Limits()
     """The memory limit."""
+    constraints: tuple[Constraint, ...] = ()
+    """With a `model`, your own limits on sums of the plan's [quantities](#quantities)."""
     measurements: tuple[Measurement, ...] = Field(default=(), max_length=1024)
     """Trial runs of a `model`. A plan that ran keeps its time and is known to fit; one that ran out
     of memory is excluded, with similar plans that need about as much. Other predictions are scaled

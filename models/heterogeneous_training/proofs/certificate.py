@@ -5,6 +5,8 @@ A certificate stores only the claimed value, which `check` verifies. `null` clai
 
 from typing import Literal
 
+from pydantic import Field
+
 from planner.models.base.artefacts import Certificate
 from planner.models.base.record import Number
 
@@ -25,6 +27,10 @@ class ExhaustionCertificate(Certificate):
     """Seconds; `null` where there is no plan."""
     steps: int = 0
     """Verification effort, at about a million steps per second; informational only."""
+    rules: tuple[str, ...] = Field(default=(), exclude_if=lambda names: not names)
+    """The names of the `constraints` on which the claim relies."""
+    fills_quotas: bool = Field(default=False, exclude_if=lambda is_set: not is_set)
+    """Whether it is made for the placements that fill a pool up to a rule's limit on its GPUs."""
 
 
 class PooledCertificate(Certificate):
@@ -43,6 +49,8 @@ class PeriodCertificate(Certificate):
     kind: Literal["period"] = "period"
     value: Number | None
     """Seconds; `null` where there is no plan."""
+    rules: tuple[str, ...] = Field(default=(), exclude_if=lambda names: not names)
+    """The names of the `constraints` on which the claim relies."""
 
 
 CERTIFICATES = (WorkCertificate, ExhaustionCertificate, PooledCertificate, PeriodCertificate)

@@ -14,6 +14,8 @@ def measured_plans(instance: HeterogeneousTraining) -> Iterator[tuple[float, Pip
 
     for runs_of_one_plan in instance.view.corrections.ran.values():
         plan = runs_of_one_plan[0].plan
+        if instance.view.rules and not instance.view.rules.allows(plan):
+            continue
         evaluation = evaluate(instance, plan)
         if not evaluation.violations and evaluation.objective.value is not None:
             yield evaluation.objective.value, plan

@@ -21,7 +21,7 @@ from planner.models.heterogeneous_training.costs.interconnect.rings import ALONE
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
 from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.search_space.checks import misplaced, unsupported
-from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline, layer_ranges
 from planner.models.heterogeneous_training.search_space.placements import has_consecutive_ranks
 from planner.models.heterogeneous_training.search_space.stage_costs import (
     LAYER_KINDS,
@@ -113,6 +113,9 @@ class PipelineFactory:
         if self.view.search.consecutive_ranks and not has_consecutive_ranks(self.view, places):
             return None
 
+        if self.view.rules and not self._is_within_rules(degrees, places):
+            return None
+
         degrees = degrees._replace(stages=len(places))
         family = _family(self.view, degrees)
 
@@ -149,6 +152,16 @@ class PipelineFactory:
             exchange_time,
         )
 
+    def _is_within_rules(self, degrees: Degrees, places: Sequence[Place]) -> bool:
+        """Return whether a placement meets the rules, and their limits leave it a partition."""
+        assert self.view.rules is not None
+        limits = self.view.rules.limits.get(len(places))
+        if limits is None or not limits.allows_places(places):
+            return False
+
+        fewest, most = layer_ranges(self.view, len(places), degrees.interleave)
+        return bool((fewest <= most).all() and fewest.sum() <= self.view.layers <= most.sum())
+
     def stage(self, degrees: Degrees, place: Place) -> StageCoefficients | None:
         """Return the costs of a stage that shares no link, or `None` if it cannot run."""
         return self._cached_stage(_family(self.view, degrees), place, ALONE)
@@ -161,6 +174,9 @@ class PipelineFactory:
     def _stage(self, family: Degrees, place: Place, sharing: Sharing) -> StageCoefficients | None:
         """Return the costs of a stage on the GPUs `place`, or `None` if it cannot run there."""
         view = self.view
+        if view.rules and any(place.tensor > view.rules.max_tensor[x.cluster] for x in place.parts):
+            return None
+
         # The first recomputation stands for all in the check of the place and in the rings.
         layout = family.layout(view.training, place.tensor, family.recomputes[0])
         if not any(self._cached_support(family, place.tensor)) or misplaced(view, layout, place):

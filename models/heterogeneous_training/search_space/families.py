@@ -227,6 +227,8 @@ def configurations_of(
         is_possible &= clusters_per_stage[:, None] * stage_counts >= len(view.nonempty_clusters)
     if view.costs.needs_full_pipeline:  # TorchTitan rejects fewer micro-batches than stages.
         is_possible &= batches >= stage_counts
+    if view.rules:
+        is_possible &= _has_size_within_rules(view, selected.stage_gpus, stage_counts)
     family, stage_choice = np.nonzero(is_possible)
     stages = stage_counts[stage_choice]
 
@@ -244,6 +246,17 @@ def configurations_of(
         interleave=chunk_counts[chunk_choice],
         bound=bounds[family[pipeline]],
     )
+
+
+def _has_size_within_rules(view: View, stage_gpus: IntArray, stage_counts: IntArray) -> BoolArray:
+    """Return whether the rules may allow stages of these sizes, as `[family, stage count]`."""
+    assert view.rules is not None
+    pools = [pool for pool in view.nonempty_clusters if view.usable[pool]]
+    ratio = view.tensors[-1] / view.tensors[0] if "tensor" in view.search.per_stage else 1
+
+    ranges = [view.rules.stage_sizes(stages, pools, ratio) for stages in stage_counts.tolist()]
+    fewest, most = np.reshape(ranges, (-1, 2)).T
+    return np.asarray((fewest <= stage_gpus[:, None]) & (stage_gpus[:, None] <= most))
 
 
 def degrees_of(view: View, families: Families, configs: Configurations) -> Iterator[Degrees]:

@@ -70,6 +70,18 @@ def chunk_sizes(layers: IntArray, chunks: int) -> IntArray:
     return sizes
 
 
+def layer_ranges(view: View, stages: int, chunks: int) -> tuple[IntArray, IntArray]:
+    """Return the fewest and the most layers of each stage."""
+    # Each chunk needs a layer, but the embedding and the loss may be chunks of their own.
+    fewest = np.full(stages, chunks)
+    fewest[[0, -1]] = view.costs.least_layers(chunks)
+    if view.rules is None:
+        return fewest, np.full(stages, view.layers)
+
+    layers = view.rules.limits[stages].layers
+    return np.maximum(fewest, layers.low.astype(int)), layers.high.astype(int)
+
+
 class PlacedPipeline:
     """A configuration with the GPUs of each stage, which evaluates partitions of the layers.
 
@@ -104,8 +116,10 @@ class PlacedPipeline:
         Those of the boundary after each stage. The last stage has one only with interleaving.
     depths
         The number of chunks in flight on each stage.
-    memory_limit, min_layers
-        The bytes per GPU that each stage may use, and the fewest layers that it may have.
+    memory_limit, min_layers, max_layers
+        The bytes per GPU that each stage may use, and the range of its number of layers.
+    limits
+        Those of the user's rules, if the view has any.
     """
 
     def __init__(
@@ -149,9 +163,8 @@ class PlacedPipeline:
         depths = usual_depth(np.arange(self.stages), self.stages, self.chunks) + self.extra_warmup
         self.depths = np.minimum(depths, self.batches * self.chunks)
 
-        # Each chunk needs a layer, but the embedding and the loss may be chunks of their own.
-        self.min_layers = np.full(self.stages, self.chunks)
-        self.min_layers[[0, -1]] = self.view.costs.least_layers(self.chunks)
+        self.min_layers, self.max_layers = layer_ranges(view, self.stages, self.chunks)
+        self.limits = view.rules.limits[self.stages] if view.rules else None
 
     def _apply_corrections(self) -> None:
         """Scale all times, and lower the memory limits, according to the measured runs."""
@@ -202,7 +215,8 @@ class PlacedPipeline:
         """Return the costs of a batch of partitions.
 
         By default each stage takes the lightest recomputation that fits. `recompute`, of the shape
-        `[stage, 1]`, prescribes the index of each stage's choice instead.
+        `[stage, 1]`, prescribes the index of each stage's choice instead. A partition that breaks a
+        rule counts as overflowing memory, so that no search or proof accepts it.
         """
         sizes = chunk_sizes(layers, self.chunks)
 
@@ -210,7 +224,14 @@ class PlacedPipeline:
         ends = sizes.reshape(-1, len(layers)).cumsum(axis=0).reshape(sizes.shape)
         prefix_sums = self.kind_prefix_sums
         kind_counts = prefix_sums.take(ends, axis=0) - prefix_sums.take(ends - sizes, axis=0)
-        return self.chunk_costs(kind_counts, recompute)
+        costs = self.chunk_costs(kind_counts, recompute)
+        if self.limits is None:
+            return costs
+
+        out_of_range = abs(layers - layers.clip(self.min_layers, self.max_layers))
+        broken = out_of_range.T + self.limits.coupled_excess(layers)
+        excess = np.where(broken > 0, costs.excess_memory.clip(0) + broken, costs.excess_memory)
+        return costs._replace(excess_memory=excess)
 
     def chunk_costs(self, kind_counts: FloatArray, recompute: IntArray | None = None) -> StageCosts:
         """Return `stage_costs`, given the layers of each chunk as `[turn, stage, plan, kind]`."""

@@ -28,6 +28,8 @@ from planner.models.heterogeneous_training.view import View
 
 SCOPE = "clusters filled in turn"
 """The `bound_scope` of a bound that is valid for contiguous placements only."""
+QUOTA_SCOPE = "clusters filled in turn up to their quotas"
+"""The same for the placements that are contiguous only if each cluster ends at its quota."""
 
 
 class PlacementState(NamedTuple):
@@ -53,16 +55,23 @@ class Placements:
         The number of replicas of every stage.
     order
         If given, only these clusters may be used, and only in this order.
+    gpus
+        The GPUs of each cluster that may be filled; by default all.
     """
 
     def __init__(
-        self, view: View, tensors: tuple[int, ...], data: int, order: Sequence[int] | None = None
+        self,
+        view: View,
+        tensors: tuple[int, ...],
+        data: int,
+        order: Sequence[int] | None = None,
+        gpus: Sequence[int] | None = None,
     ) -> None:
         self.view = view
         self.tensors = tensors
         self.data = data
         self.order = order
-        self.gpus = [cluster.gpus for cluster in view.clusters]
+        self.gpus = gpus or view.supplies[0]
 
     def first(self, stages: int) -> Iterator[PlacementState]:
         """Yield the placements of the first stage in a pipeline with this number of stages."""
@@ -178,9 +187,20 @@ class Placements:
 
 def is_contiguous_placement(view: View, places: Sequence[Place]) -> bool:
     """Return whether `Placements` can generate the stages of a plan."""
+    return any(_fills_in_turn(view, places, gpus) for gpus in view.supplies)
+
+
+def needs_quotas(view: View, places: Sequence[Place]) -> bool:
+    """Return whether a placement is contiguous only if each cluster ends at its quota."""
+    all_gpus, *quotas = view.supplies
+    fills_quotas = any(_fills_in_turn(view, places, gpus) for gpus in quotas)
+    return fills_quotas and not _fills_in_turn(view, places, all_gpus)
+
+
+def _fills_in_turn(view: View, places: Sequence[Place], gpus: Sequence[int]) -> bool:
     tensors = tuple({place.tensor for place in places})
     data = sum(part.replicas for part in places[0].parts)
-    rules = Placements(view, tensors, data, order=clusters_of(places))
+    rules = Placements(view, tensors, data, order=clusters_of(places), gpus=gpus)
 
     # Several states can have the same place, since it may or may not belong to a striped placement.
     states = [state for state in rules.first(len(places)) if state.place == places[0]]

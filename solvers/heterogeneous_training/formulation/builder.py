@@ -21,6 +21,12 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, SpentError
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.evaluation.quantities import (
+    GPUS,
+    LAYERS,
+    TENSOR,
+    plan_values,
+)
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
@@ -84,6 +90,10 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         library="pulp",
         model=program.problem,
         variables={"layers": layers, "has_layers": has_layers},
+        quantities={
+            LAYERS: layers,
+            **{name: plan_values(name, view.given, around) for name in (GPUS, TENSOR)},
+        },
         objective="iteration_time",
         unit="s",
         scale=program.schedule.unit,

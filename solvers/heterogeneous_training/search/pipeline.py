@@ -23,17 +23,22 @@ from planner.solvers.heterogeneous_training.search.profiles import method as pro
 def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found and its bound, with notes on what the plan leaves unused."""
     if instance.view.costs.prices_layouts:
-        search = LayoutSearch(instance, run)
-        layout_method.run_phases(search)
-        prefer_fewer_gpus(search)
+        return with_hints(instance, best_layout(LayoutSearch(instance, run)))
+    return with_hints(instance, profile_method.solve(instance, run))
 
-        # The user may prefer a simpler plan to the fastest, and otherwise a measured one.
-        answer = choose_plan(search)
-        if not instance.search.simplest_within:
-            answer = prefer_measured(search, answer)
-    else:
-        answer = profile_method.solve(instance, run)
 
+def best_layout(search: LayoutSearch) -> Answer:
+    """Run the full search for a `model`, and return the plan that the user prefers."""
+    layout_method.run_phases(search)
+    prefer_fewer_gpus(search)
+
+    # The user may prefer a simpler plan to the fastest, and otherwise a measured one.
+    answer = choose_plan(search)
+    return answer if search.view.search.simplest_within else prefer_measured(search, answer)
+
+
+def with_hints(instance: HeterogeneousTraining, answer: Answer) -> Answer:
+    """Return an answer with notes on what its plan leaves unused."""
     if not isinstance(answer.plan, PipelinePlan):
         return answer
     notes = (hint.message for hint in hints(instance, answer.plan))

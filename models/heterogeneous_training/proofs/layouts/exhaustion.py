@@ -92,9 +92,18 @@ def _cost_signature(pipeline: PlacedPipeline) -> bytes:
 
 
 def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[Place]]:
-    """Yield every contiguous stage placement, by depth-first search over its first stages."""
+    """Yield every contiguous stage placement; under quotas, some of them twice."""
+    for gpus in reversed(view.supplies):
+        yield from _fillings(view, degrees, gpus, effort)
+
+
+def _fillings(
+    view: View, degrees: Degrees, gpus: list[int], effort: Effort
+) -> Iterator[list[Place]]:
+    """Yield the contiguous placements on `gpus`, by depth-first search over their first stages."""
     # Each context-parallel rank counts as a replica here. `tensors` has the smallest degree first.
-    rules = Placements(view, degrees.tensors, degrees.data * degrees.context)
+    rules = Placements(view, degrees.tensors, degrees.data * degrees.context, gpus=gpus)
+    limits = view.rules.limits[degrees.stages] if view.rules else None
     min_stage_gpus = degrees.tensors[0] * rules.data
 
     stack: list[list[PlacementState]] = [[]]
@@ -111,6 +120,10 @@ def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[P
         later_stages = degrees.stages - len(placed) - 1
         for state in next_states:
             effort.spend(15)
+            if limits:
+                parts = ((part.cluster, part.replicas) for part in state.place.parts)
+                if not limits.allows_stage(len(placed), state.place.tensor, parts):
+                    continue
 
             # Later stages can use the clusters not yet entered, and the GPUs that follow this
             # stage in each cluster where it has a part.

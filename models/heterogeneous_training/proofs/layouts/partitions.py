@@ -118,6 +118,7 @@ def _latest_ends(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     load, closing = costs_by_layer_count(pipeline)
     is_in_time = pipeline.batches * load + closing < seconds * _ROUNDING
     max_layers = is_in_time.sum(axis=1) - 1  # The layer counts start at 0.
+    max_layers = np.minimum(max_layers, pipeline.max_layers)
 
     starts = np.arange(pipeline.view.layers + 1)
     ends = starts + max_layers[:, None]
@@ -168,7 +169,9 @@ class IntervalCosts:
 
         # All clusters of a stage (axis 1) must keep the limits, and the stage may choose the
         # recomputation (axis 0) with which it gets furthest.
-        return np.asarray(ends.min(axis=1).max(axis=0))
+        furthest_ends = ends.min(axis=1).max(axis=0)
+        starts = np.arange(furthest_ends.shape[1])
+        return np.asarray(np.minimum(furthest_ends, starts + self.pipeline.max_layers[:, None]))
 
     def _round_trip_bound(self) -> float:
         """Return a lower bound on the *round trip* of a micro-batch, which is the sum of all loads.

@@ -144,6 +144,8 @@ def certify_by_exhaustion(search: LayoutSearch) -> None:
     bound = exhaustion.bound(search.shortlist, search.unlisted_bound, max_steps)
     if not search.best_is_contiguous:
         return  # The bound does not apply to the best plan.
+    if bound == math.inf and search.view.rules and search.cluster_count > 1:
+        return  # The rules may allow only plans that return to a cluster, or take a part of each.
 
     # The exhaustion covers fewer placements than the period bound. It replaces that bound only if
     # it closes the gap, or is clearly higher.

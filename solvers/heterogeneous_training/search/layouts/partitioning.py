@@ -76,6 +76,9 @@ def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
         return best_partition(pipeline, pipeline.min_layers[None])
 
     partitions = _greedy_partitions(pipeline, load, closing, spare_layers)
+    if pipeline.limits and pipeline.limits.coupled_layer_rules:
+        distinct = np.unique(partitions, axis=0)
+        partitions = [_repaired(pipeline, layers, load) for layers in distinct]
     best = best_partition(pipeline, np.array(partitions))
 
     has_unequal_layers = len(layers_by_kind) > 1
@@ -89,7 +92,7 @@ def _greedy_partitions(
     pipeline: PlacedPipeline, load: FloatArray, closing: FloatArray, spare_layers: int
 ) -> list[IntArray]:
     """Return the partition that balances the loads, and variants that also weigh closing times."""
-    penalised_load = _with_penalties(load, pipeline.min_layers)
+    penalised_load = _with_penalties(load, pipeline)
     balanced = _allocate(pipeline, penalised_load, spare_layers)
     partitions = [balanced]
 
@@ -122,7 +125,7 @@ def _greedy_partitions(
     return partitions
 
 
-def _with_penalties(load: FloatArray, min_layers: IntArray) -> FloatArray:
+def _with_penalties(load: FloatArray, pipeline: PlacedPipeline) -> FloatArray:
     """Return the loads [stage, layer count] as costs from which `_allocate` can choose."""
     # `load` is infinite where layers of the mean size overflow memory. The actual layers may be
     # smaller and still fit, so such a count stays available at a finite, rising penalty.
@@ -130,7 +133,8 @@ def _with_penalties(load: FloatArray, min_layers: IntArray) -> FloatArray:
     cost: FloatArray = np.where(np.isfinite(load), load, OUT_OF_MEMORY * (1 + layer_counts))
 
     # A stage already has its first `min_layers` layers, so they must not be chosen again.
-    cost[layer_counts <= min_layers[:, None]] = np.inf
+    cost[layer_counts <= pipeline.min_layers[:, None]] = np.inf
+    cost[layer_counts > pipeline.max_layers[:, None]] = np.inf
     return cost
 
 
@@ -145,6 +149,30 @@ def _allocate(pipeline: PlacedPipeline, cost: FloatArray, spare_layers: int) -> 
     stage_of_entry = smallest_entries // cost.shape[1]  # From flat indices to rows.
     added_layers = np.bincount(stage_of_entry, minlength=pipeline.stages)
     return np.asarray(pipeline.min_layers + added_layers)
+
+
+def _repaired(pipeline: PlacedPipeline, layers: IntArray, load: FloatArray) -> IntArray:
+    """Move single layers until the coupled rules are met, or no move comes nearer to that.
+
+    Each move is the one that leaves the lowest loads, which are `[stage, layer count]`.
+    """
+    assert pipeline.limits is not None
+    excess = pipeline.limits.coupled_excess(layers[None])[0]
+    while excess > 0:
+        donors = np.flatnonzero(layers > pipeline.min_layers)
+        moved = layers + _single_layer_moves(donors, pipeline.stages)
+        moved = moved[(moved <= pipeline.max_layers).all(axis=1)]
+
+        remaining = pipeline.limits.coupled_excess(moved)
+        nearer = np.flatnonzero(remaining < excess)
+        if not len(nearer):
+            break
+
+        # The sum of squares decides between moves that leave the same bottleneck.
+        loads = load[np.arange(pipeline.stages), moved[nearer]]
+        best = nearer[np.lexsort(((loads**2).sum(axis=1), loads.max(axis=1)))[0]]
+        layers, excess = moved[best], remaining[best]
+    return layers
 
 
 def bisect_partition(candidate: Candidate) -> Candidate:
@@ -177,19 +205,20 @@ def bisect_partition(candidate: Candidate) -> Candidate:
 def _probe(pipeline: PlacedPipeline, intervals: IntervalCosts, seconds: float) -> IntArray | None:
     """Give each stage in turn all the layers that its memory and `seconds` allow.
 
-    Returns that partition, or `None` if layers are left over or a stage gets none.
+    Returns that partition, or `None` if layers are left over or a stage gets too few.
     """
     total = pipeline.view.layers
+    needed_later = (pipeline.min_layers.sum() - pipeline.min_layers.cumsum()).tolist()
+
     # Stage s gets the layers from cuts[s] to before cuts[s + 1]. For each layer at which a stage
     # may start, `latest_ends` gives the furthest cut at which it can end.
     cuts = [0]
     for stage, latest_end_by_start in enumerate(intervals.latest_ends(seconds)):
         start = max(cuts[-1], 0)  # The previous end is negative if that stage is impossible.
-        later_stages = pipeline.stages - 1 - stage  # Each of them needs a layer.
-        cuts.append(min(int(latest_end_by_start[start]), total - later_stages))
+        cuts.append(min(int(latest_end_by_start[start]), total - needed_later[stage]))
 
     layers: IntArray = np.diff(cuts)
-    if cuts[-1] == total and layers.min() > 0:
+    if cuts[-1] == total and (layers >= pipeline.min_layers).all():
         return layers
     return None
 

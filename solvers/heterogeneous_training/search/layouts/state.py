@@ -9,6 +9,7 @@ machine: the argument of `spend` estimates the microseconds of some work.
 """
 
 import math
+from dataclasses import replace
 
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -22,9 +23,12 @@ from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTab
 from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
-from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
+from planner.models.heterogeneous_training.search_space.placements import (
+    is_contiguous_placement,
+    needs_quotas,
+)
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.solvers.contract import Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.common.pipeline_search import PipelineSearch
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 
@@ -142,6 +146,8 @@ class LayoutState(PipelineSearch):
 
     def certify(self, certificate: PeriodCertificate | ExhaustionCertificate) -> None:
         """Take the bound of a certificate; one without a value proves infeasibility."""
+        if self.view.rules:
+            certificate = certificate.model_copy(update={"rules": self.view.rules.names})
         self.certificate = certificate
         if isinstance(certificate, PeriodCertificate):
             self._period_certificate = certificate
@@ -149,6 +155,17 @@ class LayoutState(PipelineSearch):
         # A certificate covers predicted times only, and a measured plan may be faster.
         predicted_bound = math.inf if certificate.value is None else certificate.value
         self.bound = min([predicted_bound, *(seconds for seconds, _ in self.measured)])
+
+    def answer(self) -> Answer:
+        """Return the best plan so far, with a certificate that is made for its placement."""
+        answer = super().answer()
+        if self.solution is None or not isinstance(self.certificate, ExhaustionCertificate):
+            return answer
+        if not needs_quotas(self.view, self.view.places(self.solution)):
+            return answer
+        return replace(
+            answer, certificate=self.certificate.model_copy(update={"fills_quotas": True})
+        )
 
     def simulate(self, candidate: Candidate) -> Candidate:
         """Return a candidate with its simulated time in place of the estimate."""

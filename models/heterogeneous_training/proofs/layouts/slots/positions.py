@@ -10,6 +10,7 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
+from planner.models.heterogeneous_training.evaluation.stage_limits import PipelineRules
 
 COARSE, FINE = 2, 24
 """Numbers of middle positions. More give a tighter but slower bound."""
@@ -61,6 +62,25 @@ def min_layers(
     has_too_few_layers = stages * chunks > model_layers
     may_have_empty_chunk = is_end | has_too_few_layers
     return np.asarray(np.maximum(np.where(may_have_empty_chunk, chunks - 1, chunks), 1))
+
+
+def ruled_layers(
+    rules: PipelineRules, positions: Positions, stages: IntArray
+) -> tuple[FloatArray, FloatArray]:
+    """Return the fewest and the most layers that the rules allow a stage at each position."""
+    fewest = np.zeros(positions.stage_counts.shape)
+    most = np.full(fewest.shape, np.inf)
+    for count in np.unique(stages).tolist():
+        # Configurations with equally many stages have the same positions.
+        configs = np.flatnonzero(stages == count)
+        lengths = positions.stage_counts[:, configs[0]]
+        nonempty = np.flatnonzero(lengths > 0)
+        starts = count - 1 - positions.max_downstream[nonempty, configs[0]]
+
+        layers = rules.limits[count].layers
+        fewest[nonempty[:, None], configs] = np.minimum.reduceat(layers.low, starts)[:, None]
+        most[nonempty[:, None], configs] = np.maximum.reduceat(layers.high, starts)[:, None]
+    return fewest, most
 
 
 def end_costs(

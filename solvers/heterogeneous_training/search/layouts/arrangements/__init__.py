@@ -1,1 +1,1 @@
-"""The clusters of each pipeline stage: the `arranger`, its `greedy` starts and its `moves`."""
+"""The clusters of each pipeline stage: the `arranger`, `greedy` starts, `moves` and `repair`."""
