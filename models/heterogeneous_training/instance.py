@@ -25,6 +25,7 @@ from pydantic import PrivateAttr
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
+from planner.models.constraints.fields import constraints_of
 from planner.models.descriptions.job import EXPERT_LOADS
 from planner.models.heterogeneous_training.evaluation.stage_limits import PipelineRules
 from planner.models.heterogeneous_training.input import implied
@@ -68,9 +69,14 @@ class HeterogeneousTraining(Fields):
         """The clusters and the job with all defaults filled in; only where there are clusters."""
         return View(self, self._rules)
 
-    @functools.cached_property
+    @property
     def ruled(self) -> Self:
-        """The copy whose view has all `constraints`; the instance's own view ignores them."""
+        """The instance whose view has all `constraints`, which a loaded instance's view ignores."""
+        needs_copy = self._rules is None and constraints_of(self)
+        return self._ruled_copy if needs_copy else self
+
+    @functools.cached_property
+    def _ruled_copy(self) -> Self:
         return self.ruled_by([constraint.name for constraint in self.constraints])
 
     def ruled_by(self, names: Collection[str]) -> Self:
@@ -83,7 +89,7 @@ class HeterogeneousTraining(Fields):
     def __getstate__(self) -> dict[Any, Any]:
         """Leave out the views, whose caches cannot be sent to another process."""
         state = super().__getstate__()
-        cached = ("view", "ruled")
+        cached = ("view", "_ruled_copy")
         kept = {name: value for name, value in state["__dict__"].items() if name not in cached}
         return state | {"__dict__": kept}
 

@@ -133,7 +133,7 @@ def test_names_are_unique_and_terms_are_limited(monkeypatch):
         pl.load(gossip(rule("rate", at_most=1)))
 
 
-@pytest.mark.parametrize("problem", ["expert_placement", "heterogeneous_training", "rcpsp"])
+@pytest.mark.parametrize("problem", ["expert_placement", "rcpsp"])
 def test_other_problems_refuse_the_field(problem):
     with pytest.raises(pl.InputError) as raised:
         pl.load(pl.load(pl.new(problem)).data() | {"constraints": [rule("copies", at_most=1)]})

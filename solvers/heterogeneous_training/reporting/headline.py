@@ -11,10 +11,11 @@ from dataclasses import replace
 from functools import partial
 
 from planner.models.base.readable import counted
+from planner.models.constraints.fields import constraints_of
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan
-from planner.models.heterogeneous_training.search_space.placements import SCOPE
+from planner.models.heterogeneous_training.search_space.placements import QUOTA_SCOPE, SCOPE
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.headline import Figures, Headline, Outcome, throughput
 from planner.solvers.heterogeneous_training.reporting.comparisons import (
@@ -32,6 +33,7 @@ from planner.solvers.heterogeneous_training.reporting.remarks import (
     flash_attention_remark,
     measurement_remark,
     no_baseline_remark,
+    shared_tensor_detail,
     slow_link_detail,
     slow_pool_remark,
     socket_detail,
@@ -76,9 +78,16 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     if not (baselines or is_too_large):
         remarks.append(no_baseline_remark(instance, plan))
 
+    # Under `constraints`, only facts are shown. None of these sentences advises another plan.
+    facts: tuple[str, ...] = ()
+    if constraints_of(instance):
+        details["TP"] = shared_tensor_detail(instance, plan)
+        details["remarks"] = " ".join(filter(None, remarks))
+        facts = tuple(details)
+
     # The notes say where the step time comes from, and for which plans the bound holds.
     is_measured = outcome.metrics.get("time_source") == "measured"
-    bounds_only_contiguous_placements = outcome.bound_scope == SCOPE
+    bounds_only_contiguous_placements = outcome.bound_scope in (SCOPE, QUOTA_SCOPE)
     has_fixed_degrees = instance.search.is_pinned
     draft = Headline(
         decision=decision_sentence(instance, plan),
@@ -90,6 +99,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         scope_note="for stages on consecutive GPUs" if bounds_only_contiguous_placements else "",
         bound_note="at these degrees" if has_fixed_degrees else "",
         details=[(label, text) for label, text in details.items() if text],
+        facts=facts,
         exports=[instance.launch_format],
         warnings=partial(tcp_rate_warnings, instance, iteration, outcome.value, baselines),
     )

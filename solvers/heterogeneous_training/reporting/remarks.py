@@ -12,7 +12,9 @@ import math
 
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import readable
+from planner.models.constraints.compilation import rules_of
 from planner.models.descriptions.attention_kernels import WIDEST_HEAD
+from planner.models.heterogeneous_training.evaluation.quantities import QUANTITIES, TENSOR
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.reporting.tcp import assumed_tcp_nics, tcp_traffic
@@ -102,6 +104,27 @@ def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) ->
     if time_without := outcome.baselines.get(WITHOUT_FLASH_ATTENTION):
         comparison = f", and without it a step takes {time_without:.3g} s, not {outcome.value:.3g}"
     return f"The {old_gpus} stay idle: they cannot run FlashAttention{heads}{comparison}."
+
+
+def shared_tensor_detail(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
+    """Return which rules on the TP degree of some stages or pools also limit the others."""
+    if "tensor" in instance.search.per_stage:
+        return ""
+
+    # Such a rule excludes an allowed degree, and leaves out some stages or pools.
+    names = [
+        f"`{rule.name}`"
+        for rule in rules_of(instance, QUANTITIES, plan)
+        if rule.quantity.name == TENSOR
+        and 1 <= rule.upper < instance.view.tensors[-1]
+        and rule.matrix.nnz < rule.matrix.shape[1]
+    ]
+    if not names:
+        return ""
+    return (
+        f"All stages share one TP degree, so a plan meets {joined(names)} only with a low degree "
+        "everywhere, or without those GPUs. `search.per_stage: [tensor]` lets the degrees differ."
+    )
 
 
 def spreading_detail(iteration: Iteration) -> str:

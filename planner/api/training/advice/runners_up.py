@@ -72,12 +72,12 @@ def ranking_fields(instance: HeterogeneousTraining, result: Result, run: Run) ->
         RunnerUp(plan=other.plan, step_time=other.time) for other in runners_up
     )
 
-    table_of(instance.view).release_costs()  # Free the cache: further advice uses other instances.
+    table_of(search.view).release_costs()  # Free the cache: further advice uses other instances.
     return fields
 
 
 def _solve_for_speed(instance: HeterogeneousTraining, run: Run) -> Result:
     """Return the verified result of the instance without its preference for simple plans."""
-    answer = chain(narrowed(instance, {"simplest_within": None}), run.part())
+    answer = chain(narrowed(instance.ruled, {"simplest_within": None}), run.part())
     run.check()
     return judge(instance, answer, Circumstances(method=_OPTIMISING_METHOD))
