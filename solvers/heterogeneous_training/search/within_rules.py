@@ -12,8 +12,10 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.errors import StoppedError
+from planner.models.constraints.rule import Rule
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.integer_rows import IntegerRows
+from planner.models.heterogeneous_training.evaluation.quantities import GPUS
 from planner.models.heterogeneous_training.evaluation.stage_limits import is_coupled
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.certificate import PeriodCertificate
@@ -74,12 +76,17 @@ def _has_no_integer_solution(ruled: HeterogeneousTraining, run: Run) -> bool:
     rules = ruled.view.rules
     assert rules is not None
     for limits in rules.limits.values():
-        # Propagation decides the rows of a single coupled rule nearly always, and all others.
-        if not any(map(is_coupled, limits.rules)):
+        if not any(map(_needs_integer_program, limits.rules)):
             return False
         if not any(_is_infeasible(rows, run) for rows in (limits.layers, limits.gpus)):
             return False
     return True
+
+
+def _needs_integer_program(rule: Rule) -> bool:
+    """Return whether a rule is neither a limit on single entries nor a quota, as bounds cover."""
+    is_quota = rule.quantity.name == GPUS and rule.lower <= 0 and (rule.matrix.data >= 0).all()
+    return is_coupled(rule) and not is_quota
 
 
 def _is_infeasible(rows: IntegerRows, run: Run) -> bool:
