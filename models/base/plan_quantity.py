@@ -53,3 +53,5 @@ class PlanQuantity:
 
     A constraint *is homogeneous* if its limits are zero, so that scaling a plan does not affect it.
     """
+    refuses_rule: Callable[[Any], tuple[str, str] | None] = lambda rule: None
+    """Likewise for a compiled `Rule`, if it matters which entries share a row."""

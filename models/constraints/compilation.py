@@ -58,7 +58,9 @@ def constraint_issues(instance: Instance, quantities: Sequence[PlanQuantity]) ->
 
     for index, constraint in enumerate(constraints):
         try:
-            _compile(instance, quantities, constraint)
+            rule = _compile(instance, quantities, constraint)
+            if refusal := rule.quantity.refuses_rule(rule):
+                raise _InvalidConstraintError("constraint-unsupported", (), *refusal)
         except _InvalidConstraintError as error:
             place = ("constraints", index, *error.place)
             yield Issue(code=error.code, loc=place, message=error.message, fix=error.fix)
