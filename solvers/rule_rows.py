@@ -35,6 +35,9 @@ def add_rules(formulation: Formulation, rules: Sequence[Rule]) -> dict[str, list
 
 def _inequalities(formulation: Formulation, rule: Rule) -> Iterator[tuple[tuple[str, ...], Any]]:
     """Yield the key and the library's constraint for each finite limit of each row."""
+    if rule.quantity.is_in_view(rule):
+        return
+
     entries = formulation.quantities[rule.quantity.name]
     matrix, lower, upper = rule.matrix, rule.lower, rule.upper
     library = formulation._library

@@ -144,6 +144,10 @@ class Instance(Record):
         """Yield warnings about valid input that is easily written by mistake."""
         yield from ()
 
+    def _export_notes(self) -> Iterator[str]:
+        """Yield what the operator must see to besides any export, or the plan will not hold."""
+        yield from ()
+
     def _is_written(self, path: str) -> bool:
         """Return whether the user gave a field; `[*]` in its path stands for any entry."""
         steps = steps_of(path)  # The keys and indices along the path.
@@ -247,6 +251,14 @@ class Instance(Record):
         are solved and the better plan wins, unless this property or the next lets one be skipped.
         """
         return True
+
+    @property
+    def _has_constraints_in_view(self) -> bool:
+        """Whether `view` includes the `constraints`, so that the ordinary methods meet them.
+
+        They may then also change the objective of a given plan.
+        """
+        return False
 
     @property
     def _is_last_resort(self) -> bool:

@@ -15,6 +15,8 @@ class Column(NamedTuple):
     labels: Sequence[str]
     of_cell: IntArray
     """The position of each cell's label in `labels`."""
+    aliases: Mapping[str, Sequence[int]] = {}
+    """Further names, each with the positions of the labels that it stands for."""
 
 
 class Cells(NamedTuple):
@@ -55,3 +57,7 @@ class PlanQuantity:
     """
     refuses_rule: Callable[[Any], tuple[str, str] | None] = lambda rule: None
     """Likewise for a compiled `Rule`, if it matters which entries share a row."""
+    narrowed: "Callable[[Any, Any], PlanQuantity] | None" = None
+    """Given an instance and a `Constraint`, returns the quantity with the cells that this needs."""
+    is_in_view: Callable[[Any], bool] = lambda rule: False
+    """Whether the instance's view, and so each model of it, holds a `Rule` without any rows."""

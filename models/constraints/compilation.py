@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import compress
 
 import numpy as np
 from pydantic_core import PydanticCustomError
@@ -114,6 +115,9 @@ def _quantity(
 ) -> PlanQuantity:
     """Return the quantity of a constraint, if it takes a constraint of this form."""
     by_name = {quantity.name: quantity for quantity in quantities}
+    if (named := by_name.get(constraint.sum)) and named.narrowed:
+        by_name[named.name] = named.narrowed(instance, constraint)
+
     # A homogeneous constraint is the easiest, so these refusals hold whatever the limits are.
     refusals = {name: each.refuses(instance, True) for name, each in by_name.items()}
     refusal = refusals.get(constraint.sum)
@@ -244,11 +248,13 @@ def _selected_labels(patterns: Sequence[str], name: str, column: Column, place: 
     for pattern in patterns:
         try:
             matches = matching_labels(pattern, column.labels)
+            for alias in compress(column.aliases, matching_labels(pattern, list(column.aliases))):
+                matches[list(column.aliases[alias])] = True
         except PydanticCustomError as error:
             raise _located(error, place) from None
 
         if not matches.any():
-            raise _unknown(name, pattern, column.labels, place)
+            raise _unknown(name, pattern, [*column.aliases, *column.labels], place)
         is_selected |= matches
     return is_selected
 

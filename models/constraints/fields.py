@@ -127,9 +127,9 @@ def constraints_of(instance: Instance | None) -> list[Constraint]:
 
 
 def without_constraints[AnyInstance: Instance](instance: AnyInstance) -> AnyInstance:
-    """Return a copy without constraints. It shares the view, which does not depend on them."""
+    """Return a copy without constraints. It shares the view, unless that depends on them."""
     relaxed = instance.model_copy(update={"constraints": ()})
     relaxed._written = instance._written  # It tells the user's values from defaults.
-    if "view" in vars(instance):
+    if "view" in vars(instance) and not instance._has_constraints_in_view:
         vars(relaxed)["view"] = vars(instance)["view"]
     return relaxed

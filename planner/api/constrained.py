@@ -16,8 +16,10 @@ from planner.api.sources import problem_of
 from planner.api.stages import Stage, best_of, sign_of
 from planner.models.base.evaluation import Reason, Violation
 from planner.models.base.instance import Instance
-from planner.models.constraints.check import with_rule_violations
+from planner.models.base.rounding import COMBINATORIAL
+from planner.models.constraints.check import evaluate_plan, with_rule_violations
 from planner.models.constraints.fields import without_constraints
+from planner.results.assessment import matches
 from planner.results.recompute import Findings
 from planner.results.restrictions import RELAXED
 from planner.solvers.contract import Answer, Method, Progress
@@ -82,7 +84,12 @@ def solve_relaxed(
     # The method's own baselines have no plans that could be checked.
     value = None if evaluation.violations else evaluation.objective.value
     answer = replace(stage.answer, baselines={} if value is None else {RELAXED: value})
-    checked = with_rule_violations(problem_of(instance).model, instance, plan, evaluation)
+    model = problem_of(instance).model
+    if instance._has_constraints_in_view:  # The plan may take longer under them.
+        checked = evaluate_plan(model, instance, plan)
+        answer = replace(answer, objective=checked.objective.value)
+    else:
+        checked = with_rule_violations(model, instance, plan, evaluation)
     return replace(stage, answer=answer, findings=replace(stage.findings, evaluation=checked))
 
 
@@ -120,6 +127,31 @@ def fitted(
     method = replace(method, options={START: "the answer without the constraints"})
     fit = run_method(method, replace(request, options={START: relaxed.answer}))
     return _merged(instance, incumbent, fit, request.tolerance)
+
+
+def searched_again(
+    instance: Instance,
+    relaxed: Stage,
+    request: Request,
+    search: Callable[[Instance, Request], Stage],
+) -> Stage:
+    """Return what `fitted` does, for an instance whose own search meets its constraints."""
+    evaluation = relaxed.findings.evaluation
+    if relaxed.answer.infeasible or relaxed.is_defective:
+        return relaxed
+
+    incumbent = relaxed
+    if evaluation is None or evaluation.violations:
+        incumbent = _without_plan(relaxed, evaluation.violations if evaluation else ())
+    else:
+        free_value = relaxed.answer.baselines.get(RELAXED)
+        has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
+        if matches(evaluation.objective.value, free_value, COMBINATORIAL) and not has_left_time:
+            return relaxed
+
+    if relaxed.stopped_by in ("interrupt", "memory"):
+        return incumbent
+    return _merged(instance, incumbent, search(instance, request), request.tolerance)
 
 
 def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:

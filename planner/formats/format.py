@@ -75,7 +75,8 @@ class Format:
     def check_extended(self, result: "Result | None", instance: "Instance") -> None:
         """Raise `CapabilityError` if the export would ignore `constraints` or a changed model."""
         is_extended = result is not None and result.is_extended
-        if self.has_alternatives and (is_extended or constraints_of(instance)):
+        ignores_rules = constraints_of(instance) and not instance._has_constraints_in_view
+        if self.has_alternatives and (is_extended or ignores_rules):
             message = f"`{self.name}` holds other plans, which would ignore the added constraints"
             raise CapabilityError(f"{message}; export this plan in another format")
 

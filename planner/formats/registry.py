@@ -142,6 +142,8 @@ def export_file(
     written: list[Path] = resolve(format_.write)(
         result, instance, Path(path), Options(format_, options)
     )
+    for note in instance._export_notes():
+        log.warning("%s", note)
     return written
 
 

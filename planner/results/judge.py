@@ -35,6 +35,7 @@ from planner.results.assessment import Assessment, assess
 from planner.results.audit import audit, is_unproved_infeasible
 from planner.results.recompute import Findings, check_answer, with_diagnosis
 from planner.results.records import Baseline, InstanceRecord, Point, Provenance, Timing
+from planner.results.restrictions import RELAXED
 from planner.results.result import Result
 from planner.results.run_warnings import failure_warnings, input_warnings, selection_warnings
 from planner.results.version import VERSION, build
@@ -276,7 +277,8 @@ def _reported_baselines(
     baselines = {}
     for name, value in answer.baselines.items():
         objective = _base_objective(evaluation.objective).model_copy(update={"value": value})
-        baselines[name] = Baseline(objective=objective)
+        keeps_limits = name != RELAXED or value == evaluation.objective.value
+        baselines[name] = Baseline(objective=objective, keeps_limits=keeps_limits)
 
     # A stochastic method returns one sample as its plan. The statistics over all samples are stored
     # as a baseline under the method's own name.
