@@ -20,6 +20,8 @@ from scipy.sparse import csr_array
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.constraints.rule import Rule
+from planner.models.flow_splitting.constraints.kinds import is_cap
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.evaluation.budgets import budgets
 from planner.models.flow_splitting.evaluation.labels import Labels
@@ -66,6 +68,7 @@ class SpineShares(ArrayForm):
     quantity = "the share of a flow that takes each spine; a flow's shares sum to 1"
 
     def __init__(self, instance: FlowSplitting) -> None:
+        self._instance = instance
         # An instance may let a plan leave some flows to ECMP's hashing. Shares cannot express that,
         # so this view requires the plan to fix every route.
         self.view = view = instance.view.fully_pinned
@@ -118,6 +121,14 @@ class SpineShares(ArrayForm):
         for is_violated in self._violations(plans):
             feasible &= ~is_violated.any(axis=1)
         return Scores(np.where(np.isfinite(time), time, np.nan), feasible)
+
+    def meets(self, rule: Rule, plans: FloatArray) -> BoolArray:
+        """Return which plans meet a cap; `score` covers the rules that pace or bar links."""
+        if not is_cap(rule):
+            return np.ones(len(plans), dtype=bool)
+        loads = plans.reshape(len(plans), -1) @ self.link_loads
+        traffic = self.repeat @ loads.reshape(len(plans), len(self.repeat), -1)
+        return rule.is_met(traffic[:, self._instance.switches.working])
 
     def plan(self, array: FloatArray) -> ExplicitPlan:
         """Return the plan that lists the positive shares."""
@@ -186,7 +197,7 @@ class SpineShares(ArrayForm):
         return _incidence(step_and_link, len(self.paths_by_step) * link_count, path_size)
 
     def _barred_paths(self, fabric: Fabric) -> BoolArray:
-        """Mark each [row, route] that does not exist, or avoids the flow's pinned spine."""
+        """Mark each [row, route] that does not exist, or that a pin or a constraint bars."""
         is_barred = []
         for paths in self.paths_by_step:
             paths_with_pins = Routes(fabric, paths.flows, keeps_pins=True)

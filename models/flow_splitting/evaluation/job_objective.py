@@ -9,12 +9,14 @@ import math
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Evaluation, Metric
+from planner.models.flow_splitting.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.costs.cuts import cut_times
 from planner.models.flow_splitting.costs.nic_time import nic_time, phase_times
 from planner.models.flow_splitting.evaluation.job_replay import JobTimes, replay_jobs
 from planner.models.flow_splitting.evaluation.startup import latency_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
+from planner.models.flow_splitting.proofs.ruled_cuts import ruled_jobs_bound
 
 RESTRICTIONS = {
     "flow-split",
@@ -44,6 +46,8 @@ def with_replayed_jobs(instance: FlowSplitting, plan: FlowPlan, paced: Evaluatio
         else:
             # The paced time of a hashed plan is a mean over other samples than those of the replay.
             replay = at_least(replay, least_time(instance) if uses_ecmp(plan) else paced_time)
+            if instance.view.has_bars and _obeys_bars(instance, plan, paced):
+                replay = at_least(replay, ruled_jobs_bound(instance.view, instance.view.steps[0]))
             metrics |= job_metrics(instance, replay)
             last_end = replay.last_end
 
@@ -56,6 +60,11 @@ def with_replayed_jobs(instance: FlowSplitting, plan: FlowPlan, paced: Evaluatio
             "notes": notes,
         }
     )
+
+
+def _obeys_bars(instance: FlowSplitting, plan: FlowPlan, paced: Evaluation) -> bool:
+    """Return whether the bounds that follow from barred links hold for a plan."""
+    return not paced.violations and not crosses_bars(instance.view, plan)
 
 
 def least_time(instance: FlowSplitting) -> float:

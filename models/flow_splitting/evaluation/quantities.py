@@ -1,20 +1,30 @@
-"""The quantities of a routing on a graph that `constraints` can limit: link loads and shares."""
+"""The quantities of a routing that `constraints` can limit: link loads and shares of flows.
+
+The cells and values here are those of a graph. `constraints/` has those of a fabric.
+"""
+
+from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Evaluation
 from planner.models.base.plan_quantity import Cells, Column, PlanQuantity
-from planner.models.base.quantities import PERCENT
+from planner.models.base.quantities import PERCENT, SIZE
 from planner.models.constraints.compilation import MAX_TERMS
-from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.constraints.kinds import on_fabric
+from planner.models.flow_splitting.constraints.links import link_cells, link_traffic
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan, FlowPlan, GraphPlan
 from planner.models.flow_splitting.plans.graph_plans import arc_loads, arc_shares
 from planner.models.topologies.fabrics.arrays import ArcNetwork, compile_network
 from planner.models.topologies.fabrics.graph import Graph
+
+if TYPE_CHECKING:  # The view of an instance depends on its rules.
+    from planner.models.flow_splitting.instance import FlowSplitting
 
 _LINK_COLUMNS = {
     "from": "the node that a directed link leaves",
@@ -100,10 +110,10 @@ def _shares(instance: FlowSplitting, plan: FlowPlan, evaluation: Evaluation) -> 
 
 
 def _refuses(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
-    view = instance.view
-    if view.network is None or view.hosts is not None:
+    view = instance.free_view
+    if view.hosts is not None:
         fix = "Fix a flow's path with `pin`, or leave a link unused with `failed_links`."
-        return "only a graph without hosts takes constraints", fix
+        return "a graph with hosts takes no constraints", fix
     if view.splitting == "equal":
         return (
             "equal subflows take no constraints",
@@ -112,7 +122,15 @@ def _refuses(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
     return None
 
 
+def _refuses_traffic(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
+    if not isinstance(instance.topology, Graph):
+        return None
+    return _refuses(instance, _) or ("a graph has no `traffic`", "Limit `utilisation` or `share`.")
+
+
 def _refuses_utilisation(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
+    if not isinstance(instance.topology, Graph):
+        return None
     if refusal := _refuses(instance, _):
         return refusal
     if instance.view.unit == "s":
@@ -121,6 +139,8 @@ def _refuses_utilisation(instance: FlowSplitting, _: bool) -> tuple[str, str] | 
 
 
 def _refuses_shares(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
+    if not isinstance(instance.topology, Graph):
+        return "a fabric has no `share`", "Keep flows off a switch with `sum: traffic, at_most: 0`."
     if refusal := _refuses(instance, _):
         return refusal
     count = len(instance.view.steps[0].traffic) * len(_network(instance).rate)
@@ -130,17 +150,43 @@ def _refuses_shares(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
     return None
 
 
-QUANTITIES = (
-    PlanQuantity(
-        name="utilisation",
-        meaning="On a graph, the load of one directed link over its rate, such as `80 %`.",
-        columns=_LINK_COLUMNS,
-        cells=_arc_cells,
-        values=_utilisation,
-        only_upper_limits=True,
-        summed_only_by="link",
-        refuses=_refuses_utilisation,
+UTILISATION: PlanQuantity = PlanQuantity(
+    name="utilisation",
+    meaning=(
+        "The load of one directed link over its rate, such as `80 %`. On a fabric, the link then "
+        "offers only that share of its rate, which the operator must enforce."
     ),
+    columns=_LINK_COLUMNS,
+    cells=_arc_cells,
+    values=_utilisation,
+    only_upper_limits=True,
+    summed_only_by="link",
+    refuses=_refuses_utilisation,
+    narrowed=lambda instance, constraint: on_fabric(UTILISATION, instance, constraint),
+)
+TRAFFIC: PlanQuantity = PlanQuantity(
+    name="traffic",
+    meaning=(
+        "On a fabric, the bytes of all steps and repeats; means for hashed flows. One link takes "
+        "any limit. Several links, and the traffic through switches, take only `at_most: 0`."
+    ),
+    columns={
+        **_LINK_COLUMNS,
+        "job": "through switches: the name of one of `workload.jobs`",
+        "source": "through switches: the sending server, or the leaf of a flow without a host",
+        "target": "through switches: the same for the receiver",
+        "spine": "a spine; on three tiers, `spine7` is that place in every pod",
+        "core": "a core switch; `core0` is the first above every spine",
+    },
+    cells=lambda instance: link_cells(instance.switches, SIZE),
+    values=lambda instance, plan, _: link_traffic(instance.view, plan)[instance.switches.working],
+    only_upper_limits=True,
+    refuses=_refuses_traffic,
+    narrowed=lambda instance, constraint: on_fabric(TRAFFIC, instance, constraint),
+)
+QUANTITIES = (
+    UTILISATION,
+    TRAFFIC,
     PlanQuantity(
         name="share",
         meaning="On a graph, the fraction of a flow that takes a directed link, such as `50 %`.",

@@ -22,7 +22,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
-from planner.models.flow_splitting.network.traffic import Flows
+from planner.models.flow_splitting.network.traffic import Bars, Flows
 from planner.models.topologies.fabrics.arrays import Fabric
 
 NO_LINK, NO_PATH = 0, 1
@@ -56,8 +56,8 @@ class Routes:
 
     A route is the C-order index of (lane up, spine, core, lane down), with 0 for a switch that the
     path skips. Links are numbered tier by tier, after `NO_LINK` (infinite rate) and `NO_PATH` (rate
-    0). With `keeps_pins`, a pinned flow's routes over other spines are invalid. Without `flows`,
-    the object only numbers the routes and links of the fabric.
+    0). With `keeps_pins`, a route is invalid if a pin or a constraint bars one of its links for the
+    flow. Without `flows`, the object only numbers the routes and links of the fabric.
     """
 
     def __init__(
@@ -65,8 +65,6 @@ class Routes:
     ) -> None:
         self.fabric = fabric
         self.flows = flows
-        self._pinned_spine = flows.pins.spine if keeps_pins and flows.pins is not None else None
-        """Spine[flow], or -1 for a flow that may take any; `None` if no pins apply."""
 
         self.cores = fabric.core_switches * fabric.core_lanes**2
         """Ways through the core above each spine: a switch, a lane up to it, and a lane down."""
@@ -79,7 +77,10 @@ class Routes:
         self.tiers = [fabric.up, fabric.down]
         """By tier: rate[end, ...] of its links, whose lower end is a leaf, a pod or a host."""
         if fabric.core is not None:
-            self.tiers += [fabric.core] * 2
+            self.tiers += [
+                fabric.core,
+                fabric.core if fabric.core_down is None else fabric.core_down,
+            ]
         if fabric.port is not None:
             self.tiers += [fabric.port] * 2
 
@@ -88,6 +89,22 @@ class Routes:
         """Number of the first link of each tier, followed by the number of links."""
         self.rate = np.concatenate([[np.inf, 0.0], *(tier.ravel() for tier in self.tiers)])
         """Rate[link], beginning with the two placeholders; 0 for a link that is down."""
+        self.bars = self._all_bars() if keeps_pins else None
+        """The links that flows must avoid; `None` if there are none, or they are ignored."""
+
+    def _all_bars(self) -> Bars | None:
+        """Return the flows' bars with those of their pins: the uplinks to all other spines."""
+        pins, bars = self.flows.pins, self.flows.bars
+        if pins is None:
+            return bars
+
+        # Class 0 has the flows without a pin, and class s + 1 those that are pinned to spine s.
+        spine_of_uplink = np.indices(self.fabric.up.shape)[1].ravel()
+        is_barred = np.zeros((self.fabric.spines + 1, len(self.rate)), dtype=bool)
+        uplinks = slice(*self.tier_start[LEAF_UP : LEAF_UP + 2])
+        is_barred[1:, uplinks] = spine_of_uplink != np.arange(self.fabric.spines)[:, None]
+        pinned = Bars(pins.spine + 1, is_barred)
+        return pinned if bars is None else pinned.joined(bars)
 
     @functools.cached_property
     def ends(self) -> list[IntArray]:
@@ -158,9 +175,6 @@ class Routes:
         if self.fabric.core is not None:
             stays_in_pod = path_ends[CORE_UP] < 0
             is_invalid |= stays_in_pod & (core > 0)
-        if self._pinned_spine is not None:
-            pinned_spine = self._pinned_spine[flow]
-            is_invalid |= (pinned_spine >= 0) & (pinned_spine != spine)
 
         offsets = self._offsets(up, spine, core, down)
         links = np.empty((len(path_ends), *uses_spine.shape), dtype=np.int64)
@@ -168,6 +182,11 @@ class Routes:
             links_per_end = rates[0].size
             first_link_of_end = self.tier_start[tier] + end * links_per_end
             links[tier] = np.where(end < 0, NO_LINK, first_link_of_end + offsets[tier])
+
+        if self.bars is not None:
+            first_of_class = self.bars.of_flow[flow] * len(self.rate)
+            for of_tier in links:
+                is_invalid |= self.bars.links.take(first_of_class + of_tier)
         links[LEAF_UP, is_invalid] = NO_PATH
         return links
 
@@ -270,9 +289,8 @@ class Routes:
             target = by_target
 
         key = _pair_key(source, target, target.max() + 1)[among]
-        if self._pinned_spine is not None:
-            pin = self._pinned_spine[among] + 1  # 0 for a flow that is not pinned.
-            key = _pair_key(key, pin, self.fabric.spines + 1)
+        if self.bars is not None:
+            key = _pair_key(key, self.bars.of_flow[among], len(self.bars.links))
 
         _, first, group = np.unique(key, return_index=True, return_inverse=True)
         group_of_flow = np.full(len(self.flows), -1)

@@ -10,12 +10,12 @@ relay, over the scale-up links (NVLink).
 
 import functools
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 
 Hops = Mapping[tuple[str, str], list[int]]
@@ -45,6 +45,35 @@ class Pins:
 
 
 @dataclass(frozen=True, eq=False)
+class Bars:
+    """The links of a fabric that each class of flows must not use. Class 0 may use all."""
+
+    of_flow: IntArray
+    """Class[flow]."""
+    links: BoolArray
+    """Whether [class, link] is barred; links are numbered by `Routes`."""
+    rules: tuple[tuple[str, ...], ...] = ((),)
+    """By class, the paths of its `constraints`; only for bars that come from these."""
+
+    @staticmethod
+    def none(flows: int, links: int) -> "Bars":
+        """Return the bars that allow every flow all links."""
+        return Bars(np.zeros(flows, dtype=np.int64), np.zeros((1, links), dtype=bool))
+
+    def take(self, selected: IntArray) -> "Bars | None":
+        """Return the bars of some flows; `None` if they have none."""
+        of_flow = self.of_flow[selected]
+        return replace(self, of_flow=of_flow) if of_flow.any() else None
+
+    def joined(self, other: "Bars") -> "Bars":
+        """Return the bars that keep each flow off the links of both."""
+        pair = self.of_flow * len(other.links) + other.of_flow
+        pairs, of_flow = np.unique(np.append(0, pair), return_inverse=True)
+        own, others = np.divmod(pairs, len(other.links))
+        return Bars(of_flow[1:], self.links[own] | other.links[others])
+
+
+@dataclass(frozen=True, eq=False)
 class Flows:
     """Listed flows. All arrays have one entry per flow."""
 
@@ -71,6 +100,13 @@ class Flows:
     stripe_of: IntArray | None = None
     """If the workload's flows are divided equally among planes (parallel copies of the fabric),
     each share is listed as a flow. This is then the number of the flow that it came from."""
+    bars: Bars | None = None
+    """The links that `constraints` keep the flows off."""
+
+    @property
+    def has_bars(self) -> BoolArray:
+        """Whether each flow must avoid some link, and therefore cannot be hashed."""
+        return np.zeros(len(self), dtype=bool) if self.bars is None else self.bars.of_flow > 0
 
     @functools.cached_property
     def nics(self) -> tuple[IntArray, IntArray]:
@@ -97,7 +133,7 @@ class Flows:
         return len(self.size)
 
     def take(self, selected: IntArray) -> "Flows":
-        """Return the ends, sizes and relays of some flows."""
+        """Return the ends, sizes, relays and bars of some flows."""
         return Flows(
             source=self.source[selected],
             target=self.target[selected],
@@ -105,6 +141,7 @@ class Flows:
             source_host=self.source_host[selected],
             target_host=self.target_host[selected],
             relay=None if self.relay is None else self.relay[selected],
+            bars=None if self.bars is None else self.bars.take(selected),
         )
 
     @functools.cached_property

@@ -14,7 +14,11 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Step
-from planner.models.flow_splitting.proofs.certificate import CountingProof, DegreeProof
+from planner.models.flow_splitting.proofs.certificate import (
+    CountingProof,
+    DegreeProof,
+    RuledCutProof,
+)
 from planner.models.flow_splitting.proofs.counting import GroupKey, group_time, groups_by_tier
 from planner.models.flow_splitting.proofs.degree import degree_bound, nic_bound
 from planner.models.flow_splitting.proofs.metric import (
@@ -24,6 +28,7 @@ from planner.models.flow_splitting.proofs.metric import (
     widest_time,
 )
 from planner.models.flow_splitting.proofs.pairs import pair_time
+from planner.models.flow_splitting.proofs.ruled_cuts import ruled_cut_bound
 from planner.models.flow_splitting.proofs.subflow_count import subflow_bound
 from planner.models.flow_splitting.view import View
 
@@ -108,10 +113,13 @@ def arc_metric_bound(view: View, step: Step, length: FloatArray) -> float:
     return max(bound, nic_bound(view, step))
 
 
-def best_simple_proof(view: View, step: Step) -> DegreeProof | CountingProof:
+def best_simple_proof(view: View, step: Step) -> DegreeProof | CountingProof | RuledCutProof:
     """Return the strongest proof that needs neither search nor lengths, the simpler if equal."""
     degree = degree_bound(view, step)
     counting = counting_bound(view, step) if view.splitting == "whole" else degree
+    ruled = ruled_cut_bound(view, step)
+    if ruled > counting * (1 + COMBINATORIAL):
+        return RuledCutProof(value=ruled)
     if counting > degree * (1 + COMBINATORIAL):  # The gain must exceed this relative tolerance.
         return CountingProof(value=counting)
     return DegreeProof(value=degree)

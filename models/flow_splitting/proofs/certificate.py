@@ -80,8 +80,23 @@ class BudgetProof(Record):
     value: float
 
 
+class RuledCutProof(Record):
+    """No leaf or pod can exceed the capacity that `constraints` leave to its flows."""
+
+    proof: Literal["ruled_cut"] = "ruled_cut"
+    value: float
+    by_phase: bool = False
+    """Whether it adds up such bounds over the phases of a job."""
+
+
 StepProof = Annotated[
-    DegreeProof | CountingProof | MetricProof | ArcMetricProof | EnumerationProof | BudgetProof,
+    DegreeProof
+    | CountingProof
+    | MetricProof
+    | ArcMetricProof
+    | EnumerationProof
+    | BudgetProof
+    | RuledCutProof,
     Field(discriminator="proof"),
 ]
 

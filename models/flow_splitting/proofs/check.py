@@ -36,11 +36,13 @@ from planner.models.flow_splitting.proofs.certificate import (
     DegreeProof,
     EnumerationProof,
     MetricProof,
+    RuledCutProof,
     StepProof,
     UnreachableCertificate,
 )
 from planner.models.flow_splitting.proofs.enumeration import step_bound
 from planner.models.flow_splitting.proofs.reachability import explain_unreachable, is_unreachable
+from planner.models.flow_splitting.proofs.ruled_cuts import ruled_cut_bound, ruled_jobs_bound
 from planner.models.flow_splitting.view import View
 
 # The meaning of each violation code of this problem, and an example.
@@ -74,7 +76,15 @@ def check_certificate(
     if isinstance(certificate, UnreachableCertificate):
         return _check_unreachable(instance, certificate)
 
-    view = instance.view
+    checked = _check_bounds(instance.view, certificate)
+    if checked.violations and instance._has_constraints_in_view:
+        # A bound without the constraints holds with them, but has another value on their view.
+        relaxed = _check_bounds(instance.free_view, certificate)
+        return checked if relaxed.violations else relaxed
+    return checked
+
+
+def _check_bounds(view: View, certificate: BoundsCertificate) -> CheckedBound:
     if len(certificate.steps) != len(view.steps):
         where = f"there are {len(certificate.steps)} proofs for {len(view.steps)} steps"
         return _rejected("certificate-shape", where)
@@ -150,6 +160,8 @@ def _recompute(view: View, step: Step, proof: StepProof, where: str) -> float:
     """
     if isinstance(proof, DegreeProof):
         return degree_bound(view, step)
+    if isinstance(proof, RuledCutProof):
+        return ruled_jobs_bound(view, step) if proof.by_phase else ruled_cut_bound(view, step)
     if isinstance(proof, MetricProof):
         return _recompute_metric(view, step, proof, where)
     if isinstance(proof, ArcMetricProof):

@@ -79,11 +79,11 @@ def end_groups(view: View, traffic: Flows | AllPairs, side: str) -> Iterator[Flo
     source, target, sizes = traffic.crossing  # Only the flows that leave their leaf.
     ends = source if side == "out" else target
     order = order_by(-sizes, ends)  # By end, and within an end by descending size.
-    for end, end_sizes in _sizes_by_end(ends[order], sizes[order]):
+    for end, end_sizes in sizes_by_end(ends[order], sizes[order]):
         yield group_of(end_sizes, rates[end])
 
 
-def _sizes_by_end(ends: IntArray, sizes: FloatArray) -> Iterator[tuple[int, FloatArray]]:
+def sizes_by_end(ends: IntArray, sizes: FloatArray) -> Iterator[tuple[int, FloatArray]]:
     """Yield each end with the sizes of its flows, from arrays sorted by end; -1 is skipped."""
     # A run of flows starts wherever the end changes. For the ends [-1, 4, 4, 7], padded with -1 on
     # both sides, the boundaries are [1, 3, 4]. The leading -1 thus belongs to no run.
@@ -117,7 +117,7 @@ def _tier_groups(routes: Routes, tier: int) -> Iterator[FlowGroup]:
     ends = routes.ends[tier]  # The end of each flow; -1 if it skips the tier.
     sizes = routes.flows.size
     order = order_by(-sizes, ends + 1)  # `order_by` takes no negative ends.
-    for end, end_sizes in _sizes_by_end(ends[order], sizes[order]):
+    for end, end_sizes in sizes_by_end(ends[order], sizes[order]):
         rates = routes.tiers[tier][end]  # The end's links; 0 for one that is down.
         yield group_of(end_sizes, rates[rates > 0])
 

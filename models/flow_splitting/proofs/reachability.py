@@ -8,6 +8,7 @@ pinned them to a spine or path with a failed link.
 
 import itertools
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -32,6 +33,14 @@ REASONS = {
     "pin-down": (
         "A flow is pinned to a spine or path with a failed link.",
         "`pin: {flow0: spine1}` with the link from its leaf to spine1 down",
+    ),
+    "flow-barred": (
+        "`constraints` bar every working path of a flow.",
+        "a job that must avoid all spines",
+    ),
+    "flow-over-caps": (
+        "`constraints` allow the links of a leaf or pod less traffic than they must carry.",
+        "`at_most: 1 GB` on both uplinks of a leaf that sends 3 GB",
     ),
 }
 
@@ -72,8 +81,10 @@ def _pin_reasons(instance: FlowSplitting) -> Iterator[Reason]:
         return
 
     labels = Labels(instance)
+    barred = _barred_flows(view, view.steps[0])
     for flow in _flows_without_path(view, view.steps[0]):  # A workload with pins has one step.
-        if flow not in pins.key:  # It maps each pinned flow to its entry in the input's `pin`.
+        # `key` maps each pinned flow to its entry in the input's `pin`.
+        if flow not in pins.key or flow in barred:
             continue
 
         if view.fabric is None:
@@ -142,8 +153,11 @@ def _flow_reasons(instance: FlowSplitting) -> Iterator[Reason]:
     view = instance.view
     labels = Labels(instance)
     for number, step in enumerate(view.steps):
+        barred = _barred_flows(view, step)
+        if barred:
+            yield from _bar_reasons(instance, number, barred)
         for flow in _flows_without_path(view, step):
-            if view.pins is not None and flow in view.pins.key:
+            if flow in barred or (view.pins is not None and flow in view.pins.key):
                 continue
             yield Reason(
                 code="unreachable",
@@ -151,6 +165,29 @@ def _flow_reasons(instance: FlowSplitting) -> Iterator[Reason]:
                 where=labels.flow(number, flow),
                 message="every path has a link or port down",
             )
+
+
+def _barred_flows(view: View, step: Step) -> set[int]:
+    """Return the flows that have no path only because of `constraints`."""
+    if not view.has_bars:
+        return set()
+    free_step = replace(step, traffic=replace(step.flows, bars=None))
+    return set(_flows_without_path(view, step)) - set(_flows_without_path(view, free_step))
+
+
+def _bar_reasons(instance: FlowSplitting, step: int, barred: set[int]) -> Iterator[Reason]:
+    """Yield the constraints of the first flow that they cut off."""
+    flows = instance.view.steps[step].flows
+    assert flows.bars is not None
+    flow = min(barred)
+    paths = flows.bars.rules[flows.bars.of_flow[flow]]
+    causes = [*paths, "pin"] if flows.pins is not None and flow in flows.pins.key else paths
+    yield Reason(
+        code="flow-barred",
+        constraint=paths[0],
+        where=Labels(instance).flow(step, flow),
+        message=f"no working path is left by {' and '.join(f'`{cause}`' for cause in causes)}",
+    )
 
 
 def _is_strongly_connected(network: ArcNetwork) -> bool:

@@ -68,6 +68,7 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
         or view.limits  # A plan could exceed a budget of subflows.
         or instance.topology.forwarding is not None  # The switches' tables are given.
         or instance.pin  # The user has fixed some routes.
+        or instance.constraints
     ):
         return None
 

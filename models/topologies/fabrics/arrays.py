@@ -59,6 +59,8 @@ class Fabric:
     """Whether the lanes are planes that never meet, so that a path stays on one lane."""
     host_rate: FloatArray | None = None
     """Rate[host] per direction, where some hosts differ from `nic`."""
+    core_down: FloatArray | None = None
+    """The rates of the core links downwards, where pacing may make them differ from `core`."""
 
     @property
     def nic_rates(self) -> FloatArray | float | None:

@@ -61,6 +61,9 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
     if instance.is_infiniband:
         raise CapabilityError("InfiniBand has no weighted multipath groups")
+    if instance.view.has_bars:
+        message = "WCMP hashes all flows to a leaf alike, so it cannot keep some off a link"
+        raise CapabilityError(f"{message}; export `frr-policy` or `source-ports`")
     table_size = options.whole("table", 4_096, least=1, most=10**6)
     fabric = instance.view.fabric
     if not isinstance(result.plan, FabricPlan) or fabric is None or fabric.port is not None:

@@ -16,6 +16,8 @@ class Feature(Enum):
     PER_TARGET = "routes per target"
     BUDGETS = "subflow budgets"
     PINS = "`pin`"
+    BARS = "`constraints` that keep flows off links"
+    CAPS = "`constraints` on a link's traffic"
 
 
 def features_of(view: View) -> list[Feature]:
@@ -27,6 +29,8 @@ def features_of(view: View) -> list[Feature]:
         Feature.PER_TARGET: view.per_target,
         Feature.BUDGETS: view.limits is not None,
         Feature.PINS: view.pins is not None,
+        Feature.BARS: view.has_bars,
+        Feature.CAPS: view.caps is not None,
     }
     return [feature for feature in Feature if is_used[feature]]
 
@@ -46,6 +50,9 @@ def supporting(method: Method, supported: set[Feature]) -> Method:
 
 def most_general_method(view: View) -> str:
     """Return the method that supports the most on this kind of topology."""
+    if view.caps is not None:
+        return "within_caps"
+
     # By how a flow may be split: in any proportions, not at all, or into equal subflows.
     on_graphs = {"free": "multi_commodity", "whole": "exact_paths", "equal": "equal_paths"}
     return "routing" if view.network is None else on_graphs[view.splitting]

@@ -45,6 +45,8 @@ def fits_routing(instance: FlowSplitting) -> str | None:
         why = "routes are per target"
     elif view.pins is not None:
         why = "some flows are pinned to spines"
+    elif view.has_bars:
+        why = "some flows must avoid links"
     elif view.has_route_lengths or view.limits is not None:
         why = "paths choose core switches or planes, or subflows have a budget"
     else:

@@ -27,6 +27,7 @@ from planner.solvers.flow_splitting.common.answer import (
     simple_proofs,
 )
 from planner.solvers.flow_splitting.formulation.decoding import plan_of
+from planner.solvers.flow_splitting.formulation.fabric_quantities import link_traffic
 from planner.solvers.flow_splitting.formulation.graph_quantities import mean_path_length, quantities
 from planner.solvers.flow_splitting.formulation.names import (
     named_link_rows,
@@ -49,11 +50,19 @@ def _refuses(instance: FlowSplitting) -> str | None:
     if view.per_target and view.has_cores_or_planes:
         return "its next hops have no core switches or planes; set `workload.routes` to `per_flow`"
 
+    if instance._has_constraints_in_view and _has_parallel_links(view):
+        return "it merges parallel links, which `constraints` tell apart; use `planner.solve`"
+
     flows = sum(len(step.traffic) for step in view.steps)
     refusal = too_large(flows * _variables_per_flow(view), "merge flows into `demands`")
     if refusal is not None:
         return refusal
     return "a flow has no path; `planner explain` names it" if is_infeasible(instance) else None
+
+
+def _has_parallel_links(view: View) -> bool:
+    assert view.fabric is not None
+    return view.fabric.core_lanes > 1 or (view.fabric.lanes > 1 and view.fabric.port is None)
 
 
 def _variables_per_flow(view: View) -> int:
@@ -91,8 +100,12 @@ def _build(instance: FlowSplitting) -> Formulation:
     variables = name_variables({"share": shares})
     variables |= named_times(view, models, lower_bounds, link_times)
 
-    # Only a graph with a single step takes `constraints`.
-    entries = quantities(view, models[0], link_times.values()) if constraints_of(instance) else {}
+    # The view of a fabric holds all its rules but the caps. A graph with rules has a single step.
+    entries = {}
+    if view.caps is not None:
+        entries = {"traffic": link_traffic(instance, models, link_times.values())}
+    elif view.fabric is None and constraints_of(instance):
+        entries = quantities(view, models[0], link_times.values())
 
     markers = [(marker, 0.0) for marker, _ in limit.markers.values()]
 

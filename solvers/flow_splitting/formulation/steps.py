@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.flow_splitting.costs.nic_time import nic_time
-from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Routed, Routes
+from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, NO_PATH, Routed, Routes
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan, FlowPlan, uses_ecmp
 from planner.models.flow_splitting.plans import hashing
@@ -147,7 +147,7 @@ def _unsplittable_model(
 ) -> StepModel:
     """Return the ILP in which each flow takes one path through two tiers."""
     program = build_fabric_ilp(_one_per_flow(flows), fabric, lower_bound, problem)
-    _keep_pins(flows, program.shares)
+    _keep_pins(Routes(fabric, flows, keeps_pins=True), program.shares)
 
     # `program.capacity` holds the rows of the uplinks, and then those of the downlinks.
     routes = Routes(fabric, flows)
@@ -164,15 +164,17 @@ def _unsplittable_model(
     )
 
 
-def _keep_pins(flows: Flows, shares: Mapping[Any, Any]) -> None:
-    """Forbid a flow that is pinned to a spine every other spine."""
-    if flows.pins is None:
+def _keep_pins(routes: Routes, shares: Mapping[Any, Any]) -> None:
+    """Forbid each flow the spines that its pin or a constraint bars."""
+    if routes.bars is None:
         return
 
-    # This is the spine of each flow that leaves its leaf, or -1 for a flow without a pin.
-    pinned = flows.pins.spine[flows.crossing_ids]
-    for (flow, spine), share in shares.items():
-        if pinned[flow] not in (-1, spine):
+    # By [flow that leaves its leaf, spine]; these are the routes in lane 0.
+    spine = np.arange(routes.fabric.spines)
+    lane = np.zeros_like(spine)
+    links = routes.links(routes.flows.crossing_ids[:, None], routes.number(lane, spine, lane, lane))
+    for choice, share in shares.items():
+        if links[LEAF_UP][choice] == NO_PATH:
             share.upBound = 0
 
 

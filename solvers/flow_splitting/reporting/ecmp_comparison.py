@@ -115,6 +115,9 @@ def _change_rows(
     instance: FlowSplitting, outcome: Outcome, tuning: Tuning, *, is_replayed: bool
 ) -> Iterator[tuple[str, str]]:
     """Yield a row for each change that speeds up ECMP without routes, timed like the baselines."""
+    if instance.view.limits_traffic:  # The changed system may exceed a cap.
+        return
+
     changes = []  # The row's label, the change, the changed instance, and ECMP before and after.
     if by_leaf := sorted_by_leaf(instance):
         after = tune_queue_pairs(by_leaf)

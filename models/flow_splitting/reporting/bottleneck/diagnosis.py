@@ -10,8 +10,10 @@ first:
 4. the links with a positive *length*, which is their dual variable in the certificate's flow LP.
 """
 
+import math
 from dataclasses import replace
 
+from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.bounds import arc_metric_bound
@@ -20,9 +22,11 @@ from planner.models.flow_splitting.proofs.certificate import (
     BudgetProof,
     EnumerationProof,
     MetricProof,
+    RuledCutProof,
     StepProof,
 )
-from planner.models.flow_splitting.reporting.bottleneck.cause import Cause
+from planner.models.flow_splitting.proofs.ruled_cuts import ruled_cuts, ruled_job_bounds
+from planner.models.flow_splitting.reporting.bottleneck.cause import Cause, format_time
 from planner.models.flow_splitting.reporting.bottleneck.cuts import dual_cut_cause, tier_cause
 from planner.models.flow_splitting.reporting.bottleneck.ends import (
     DirectionLoads,
@@ -44,6 +48,11 @@ def find_cause(instance: FlowSplitting, step: Step, proof: StepProof) -> Cause |
         message = "A faster plan needs more subflows than `limits` allow."
         return Cause("limits", "parts", message, "the `limits` on subflows")
 
+    if isinstance(proof, RuledCutProof):
+        return (
+            _ruled_job_cause(instance, step) if proof.by_phase else _ruled_cut_cause(instance, step)
+        )
+
     # A cut explains the time if its bound reaches `threshold`. Link lengths and enumeration are
     # used only if they prove more than a single leaf or pair does, so a cut must then be exact.
     is_stronger = isinstance(proof, MetricProof | ArcMetricProof | EnumerationProof)
@@ -64,6 +73,26 @@ def find_cause(instance: FlowSplitting, step: Step, proof: StepProof) -> Cause |
     # Several ends tie, as the sender and the receiver of one dominant pair do.
     tied_ends = [(loads.direction, end) for loads, end in slowest]
     return pair_cause(instance, step, threshold) or tied_ends_cause(instance, tied_ends)
+
+
+def _ruled_job_cause(instance: FlowSplitting, step: Step) -> Cause:
+    """Describe the job whose phases need longest on the links that `constraints` leave to it."""
+    bounds = ruled_job_bounds(instance.view, step)
+    job = max(bounds, key=bounds.__getitem__)
+    name = instance.workload.jobs[job].name
+    time = format_time(instance.view, bounds[job])
+    message = f"Its phases run one after another, and need {time} on the links that are left to it."
+    return Cause("constraints", name, message, f"the links that `constraints` leave to `{name}`")
+
+
+def _ruled_cut_cause(instance: FlowSplitting, step: Step) -> Cause:
+    """Describe the links of a leaf or pod that `constraints` leave to its traffic."""
+    cuts = (cut for cut in ruled_cuts(instance.view, step) if math.isfinite(cut.time))
+    cut = max(cuts, key=lambda cut: cut.time)
+    where = cut.place(Labels(instance).ends)
+    field = cut.rules[0] if len(cut.rules) == 1 else "constraints"
+    message = f"What `{field}` leaves of them needs {format_time(instance.view, cut.time)}."
+    return Cause(field, where, message, f"{where}, because of `{field}`")
 
 
 def _wider_cut_cause(

@@ -79,6 +79,7 @@ def write_policy(
     pins_of, notes, example_tables = pins_by_switch(result, instance, path, options)
     notes += [f"The routes take effect only after the set-up in {path.name!r}."]
     logging.getLogger(__name__).warning("%s", "\n".join(notes))
+    notes += instance._export_notes()  # Every export logs these.
 
     switches = "leaves and spines"
     if isinstance(instance.topology, FatTree):

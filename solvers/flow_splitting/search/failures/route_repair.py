@@ -14,6 +14,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import StoppedError
+from planner.models.flow_splitting.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation.changes import listed
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -40,7 +41,7 @@ def repair_routes(instance: FlowSplitting, fresh: Answer, slowdown: float, run: 
     # Hashed flows avoid a failed link by themselves, so such a plan may need no change.
     if uses_ecmp(run.previous) and not evaluate(instance, run.previous).violations:
         unchanged = hashed_answer(instance, run.previous)
-        if _is_fast_enough(unchanged, fresh):
+        if _is_fast_enough(unchanged, fresh) and not crosses_bars(instance.view, run.previous):
             return replace(unchanged, stopped_by=fresh.stopped_by)
 
     search = DestinationRoutingSearch(instance.view, run)
@@ -55,7 +56,8 @@ def repair_routes(instance: FlowSplitting, fresh: Answer, slowdown: float, run: 
     repairs: list[IntArray] = []
     with suppress(StoppedError):  # At the time limit, the repairs found so far remain.
         for repair in candidate_repairs(search, deployed, guide, slowdown, may_hash=may_hash):
-            repairs.append(repair)
+            if (repair[search.must_pin] != LEFT_TO_ECMP).all():
+                repairs.append(repair)
 
     def changes(route: IntArray) -> int:
         return int(np.count_nonzero(route != deployed))

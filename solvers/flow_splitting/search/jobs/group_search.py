@@ -13,6 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
+from planner.models.flow_splitting.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.evaluate import next_hop_conflicts, paced_evaluation
 from planner.models.flow_splitting.evaluation.hashed import hashed_violations
 from planner.models.flow_splitting.evaluation.job_groups import JobGroup
@@ -152,7 +153,7 @@ class GroupSearch:
     def _further_plans(self, baselines: Sequence[Solver]) -> Iterator[ListedPlan | None]:
         """Yield plans, the most promising first; `None` for a method that has none."""
         view = self._view
-        if view.may_hash:
+        if view.may_hash and not view.has_bars:
             counts, _ = usable_counts(self._instance)
             yield all_hashed(view, max(counts))
         if view.splitting == "free":
@@ -195,7 +196,7 @@ class GroupSearch:
             violations = hashed_violations(context, plan) or next_hop_conflicts(context, plan)
         else:
             violations = paced_evaluation(self._instance, plan).violations
-        return None if violations else plan
+        return None if violations or crosses_bars(self._view, plan) else plan
 
     def _joint_plan(self, view: View, seconds: float) -> ListedPlan | None:
         """Return the plan that minimises the busiest link over all phases together."""

@@ -9,6 +9,9 @@ from dataclasses import replace
 
 from planner.models.flow_splitting.evaluation.job_groups import job_groups
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.proofs.certificate import RuledCutProof, StepProof
+from planner.models.flow_splitting.proofs.ruled_cuts import ruled_jobs_bound
+from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Progress, Run
 from planner.solvers.flow_splitting.common.answer import (
     cannot_list,
@@ -16,6 +19,7 @@ from planner.solvers.flow_splitting.common.answer import (
     simple_proofs,
     unreachable_answer,
 )
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.fabric import routing
 from planner.solvers.flow_splitting.search.graph import greedy_paths
 from planner.solvers.flow_splitting.search.jobs.candidates import (
@@ -47,6 +51,15 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> None:
     search.report_initial_plan(instance, quick_run)
 
 
+def jobs_proof(view: View) -> StepProof:
+    """Return the strongest bound on the end of the last job that needs no search."""
+    (proof,) = simple_proofs(view)
+    by_phase = ruled_jobs_bound(view, view.steps[0])
+    if by_phase > proof.value * TIME_SLACK:
+        return RuledCutProof(value=by_phase, by_phase=True)
+    return proof
+
+
 def solve(
     instance: FlowSplitting, run: Run, solve_steps: Solver, baselines: Sequence[Solver]
 ) -> Answer:
@@ -58,7 +71,7 @@ def solve(
         return unreachable
 
     view = instance.view
-    (proof,) = simple_proofs(view)
+    proof = jobs_proof(view)
     groups = job_groups(instance)
     searches: list[GroupSearch] = []
 

@@ -62,7 +62,7 @@ def hash_remainder(
     step_bound = np.array([proof.value for proof in simple_proofs(view)])
     splittable_bound = search.repeat @ step_bound
     good_enough = NOISE_FACTOR * splittable_bound  # No plan is measurably faster than this.
-    if time_of(best) <= good_enough:
+    if time_of(best) <= good_enough or search.must_pin.all():
         return best
 
     queue_pair_counts, _ = usable_counts(instance)  # The numbers of queue pairs worth trying.
@@ -88,7 +88,12 @@ def hash_remainder(
         return time_of(answer)
 
     plain_ecmp = all_hashed(view, queue_pairs=1)
-    try_plan(plain_ecmp, cutoff=time_of(best))
+    if not view.has_bars:
+        try_plan(plain_ecmp, cutoff=time_of(best))
+    else:
+        fewest_pins = np.where(search.must_pin, search.best_route, LEFT_TO_ECMP)
+        route = fewest_pins[search.group_of_flow[search.routes.flows_to_route]]
+        try_plan(with_routes(plain_ecmp, search.routes, route), cutoff=time_of(best))
 
     # As the level is lowered, the time first falls, and then rises towards that of plain ECMP.
     plans = _plans_by_level(search, step_bound, plain_ecmp)

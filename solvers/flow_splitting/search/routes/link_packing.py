@@ -4,7 +4,8 @@ A group is either pinned to a route, which leads up and then down, or left to EC
 pin as much traffic as possible while the pinned load of every link stays within a given time in
 each step:
 
-1. Groups keep the routes of a fully pinned plan, largest first, as far as they fit.
+1. Groups keep the routes of a fully pinned plan, largest first, as far as they fit. Those with
+   barred links keep theirs in any case.
 2. Each hashed group tries a route with enough free capacity in one direction, up or down. On one
    link of the other direction it may eject a group that is no larger, which then tries the same.
 
@@ -74,7 +75,9 @@ class LinkPacking:
 
         It is `NO_LINK`, which is 0, until a pinned group chooses one."""
 
-        for group in self._largest_first.tolist():
+        for group in np.flatnonzero(search.must_pin).tolist():
+            self._pin(group, search.best_route[group], self._path[group])
+        for group in self._largest_first[~search.must_pin[self._largest_first]].tolist():
             if (self._free_capacity[self._path[group]] >= search.size[group]).all():
                 self._pin(group, search.best_route[group], self._path[group])
 
@@ -156,6 +159,7 @@ class LinkPacking:
         ejected = None
         for full_link in links[~fits[:, route], route].tolist():
             others = np.fromiter(self._groups_on[full_link], dtype=np.int64)
+            others = others[~search.must_pin[others]]
             # Ejecting one of the others must free enough capacity in every step.
             free_if_ejected = self._free_capacity[full_link] + size[others]  # By [other, step].
             frees_enough = (free_if_ejected >= size[group]).all(axis=1)

@@ -16,6 +16,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import BoolArray
+from planner.models.flow_splitting.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.evaluation.job_replay import replay_jobs
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPlan, uses_ecmp
@@ -51,7 +52,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
     # A deployed plan with ECMP stays unless the new one is measurably faster. `hashed_answer` times
     # a plan by sampling.
-    if uses_ecmp(run.previous):
+    if uses_ecmp(run.previous) and not crosses_bars(instance.view, run.previous):
         deployed = hashed_answer(instance, run.previous)
         if time_of(deployed) < NOISE_FACTOR * time_of(best):
             best = deployed

@@ -79,7 +79,7 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     # (`demands`). Also keep it if the times of single jobs or flows (`fluid`) are reported, since
     # other paths could delay those.
     workload = instance.workload
-    if view.pins or workload.jobs or workload.fluid or workload.demands:
+    if view.pins or view.has_bars or workload.jobs or workload.fluid or workload.demands:
         return answer
     flow_count = sum(len(step.traffic) for step in view.steps)
     if flow_count > QUICK_FLOWS:

@@ -65,7 +65,7 @@ def _swaps_early(view: View) -> bool:
 
     # Pins, which tie flows to spines, often put the first target time out of reach. Swaps then wait
     # for `minimise_unsplit_time`, which runs after the LP has raised the bound.
-    return view.pins is None
+    return view.pins is None and not view.has_bars
 
 
 def minimise_unsplit_time(state: RoutingState) -> None:

@@ -1,0 +1,26 @@
+"""What the operator of a fabric must see to, or the running system leaves the `constraints`."""
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from planner.models.base.readable import counted
+from planner.models.constraints.rule import Rule
+from planner.models.flow_splitting.constraints.kinds import is_headroom
+
+if TYPE_CHECKING:
+    from planner.models.flow_splitting.instance import FlowSplitting
+
+
+def duties(instance: "FlowSplitting", rules: Sequence[Rule]) -> Iterator[tuple[str, str]]:
+    """Yield a label and a sentence for the paced links, and for routes that a failure ends."""
+    limits = [
+        f"the {counted(rule.matrix.nnz, 'link')} of `{rule.name}` to {100 * rule.upper:g} %"
+        for rule in rules
+        if is_headroom(rule.constraint) and rule.upper < 1 and rule.matrix.nnz
+    ]
+    if limits:
+        text = f"Routes do not pace: limit this traffic on {', and on '.join(limits)} of the rate."
+        yield "pacing", f"{text} All times assume that."
+
+    if instance.view.limits_traffic:
+        yield "failover", "If a link fails, rerouted flows may violate `constraints` on `traffic`."
