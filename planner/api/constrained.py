@@ -87,7 +87,8 @@ def solve_relaxed(
     model = problem_of(instance).model
     if instance._has_constraints_in_view:  # The plan may take longer under them.
         checked = evaluate_plan(model, instance, plan)
-        answer = replace(answer, objective=checked.objective.value)
+        if checked.objective != evaluation.objective:
+            answer = replace(answer, objective=checked.objective.value, statistics={})
     else:
         checked = with_rule_violations(model, instance, plan, evaluation)
     return replace(stage, answer=answer, findings=replace(stage.findings, evaluation=checked))
@@ -137,8 +138,10 @@ def searched_again(
 ) -> Stage:
     """Return what `fitted` does, for an instance whose own search meets its constraints."""
     evaluation = relaxed.findings.evaluation
-    if relaxed.answer.infeasible or relaxed.is_defective:
+    if relaxed.is_defective:
         return relaxed
+    if relaxed.answer.infeasible:  # The constraints may add reasons, which `verify` expects.
+        return search(instance, request)
 
     incumbent = relaxed
     if evaluation is None or evaluation.violations:
