@@ -9,7 +9,7 @@ flow, or -1 if the flow can skip the tier.
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.evaluation.outcome import DEMAND_TOLERANCE
 from planner.models.flow_splitting.network.routes import Routed, Routes
@@ -46,7 +46,22 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     The subflows choose a lane, then a spine, then its core link. A choice among n options is made
     one prime factor of n at a time: for 6 spines, first among 2 halves, then among 3 spines of the
     half. Each of these decisions is one edge colouring (see `_colour_subflows`).
+
+    Each class of flows with barred links is balanced by itself, over the choices left to it.
     """
+    bars = routes.flows.bars
+    if bars is None:
+        return _colour_within(routes, pieces, np.zeros(len(routes.rate), dtype=bool))
+
+    classes = [
+        _colour_within(routes, np.where(bars.of_flow == own, pieces, 0), bars.links[own])
+        for own in np.unique(bars.of_flow)
+    ]
+    return Routed(*map(np.concatenate, zip(*classes, strict=True)))
+
+
+def _colour_within(routes: Routes, pieces: IntArray, is_barred: BoolArray) -> Routed:
+    """Colour the subflows with the spines and core links that is_barred[link] leaves."""
     # Colouring balances numbers of subflows, not bytes: it spreads small blocks of consecutive
     # subflows over the options. Sorting by size makes the subflows of a block similar in size.
     flow = np.repeat(routes.flows_to_route, pieces[routes.flows_to_route])
@@ -56,8 +71,8 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     size = size[largest_first]
 
     lane_tiers, spine_tiers, core_tiers = _tiers_by_choice(routes)
-    lanes, spines, _, _ = routes.shape  # The options: lane up, spine, core and lane down.
-    core_links = routes.fabric.core_switches * routes.fabric.core_lanes  # Those of one spine.
+    open_spines, open_core_links = _open_choices(routes, is_barred)
+    lanes, spines, core_links = routes.fabric.lanes, len(open_spines), len(open_core_links)
 
     # Subflows are in the same group while all their decisions agree, and each decision is balanced
     # within every group. Each decision appends a digit: half 1 and then spine 2 of 3 is spine 5.
@@ -71,10 +86,34 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
             group = group * prime + decision
         choices.append(choice)
 
-    # `number` encodes the four choices as a route. A subflow goes down in the lane that it went up.
+    # A flow keeps the choice 0 for a switch that it skips.
     lane, spine, core_link = choices
+    if is_barred.any():
+        spine = np.where(routes.ends[_LEAF_TIER][flow] < 0, 0, open_spines[spine])
+    if is_barred.any() and routes.fabric.core is not None:
+        core_link = np.where(routes.ends[_POD_TIER][flow] < 0, 0, open_core_links[core_link])
+
+    # `number` encodes the four choices as a route. A subflow goes down in the lane that it went up.
     core = routes.core_of_link(core_link)
     return Routed(flow, routes.number(lane, spine, core, lane), size)
+
+
+def _open_choices(routes: Routes, is_barred: BoolArray) -> tuple[IntArray, IntArray]:
+    """Return the spines that no leaf has barred, and the core links that most of them may use.
+
+    If that would leave none, all are returned, and `rehash_broken` has to find the routes.
+    """
+    fabric = routes.fabric
+    _, *by_tier = np.split(is_barred, routes.tier_start[:-1])
+    at_leaves = (by_tier[_LEAF_TIER] | by_tier[_LEAF_TIER + 1]).reshape(fabric.up.shape)
+    is_closed = at_leaves.all(axis=2).any(axis=0)
+    spines = np.flatnonzero(~is_closed | is_closed.all())
+    if fabric.core is None:
+        return spines, np.zeros(1, dtype=np.int64)
+
+    at_pods = (by_tier[_POD_TIER] | by_tier[_POD_TIER + 1]).reshape(fabric.core.shape)
+    is_closed = at_pods.any(axis=(0, 3))[spines].mean(axis=0) > 0.5
+    return spines, np.flatnonzero(~is_closed | is_closed.all())
 
 
 def _tiers_by_choice(routes: Routes) -> tuple[list[int], list[int], list[int]]:
