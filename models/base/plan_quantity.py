@@ -4,6 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+import numpy as np
+from numpy.typing import NDArray
+
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Evaluation
 from planner.models.base.quantities import Dimension
@@ -13,7 +16,7 @@ class Column(NamedTuple):
     """The labels of one column, such as the names of all workers."""
 
     labels: Sequence[str]
-    of_cell: IntArray
+    of_cell: NDArray[np.signedinteger]
     """The position of each cell's label in `labels`."""
     aliases: Mapping[str, Sequence[int]] = {}
     """Further names, each with the positions of the labels that it stands for."""

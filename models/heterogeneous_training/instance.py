@@ -27,7 +27,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.constraints.fields import constraints_of
 from planner.models.descriptions.job import EXPERT_LOADS
-from planner.models.heterogeneous_training.evaluation.stage_limits import PipelineRules
+from planner.models.heterogeneous_training.constraints.stage_limits import PipelineRules
 from planner.models.heterogeneous_training.input import implied
 from planner.models.heterogeneous_training.input.defaults import DEFAULTS
 from planner.models.heterogeneous_training.input.fields import Fields, Limits, Training

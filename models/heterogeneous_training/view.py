@@ -22,6 +22,7 @@ from planner.models.costs.layout import Layout, Sharding, Values
 from planner.models.costs.memory import state_bytes
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
+from planner.models.heterogeneous_training.constraints.stage_limits import PipelineRules
 from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.layers import (
     LayerCosts,
@@ -41,7 +42,6 @@ from planner.models.heterogeneous_training.costs.search_defaults import (
 from planner.models.heterogeneous_training.costs.search_ranges import Ranges
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
-from planner.models.heterogeneous_training.evaluation.stage_limits import PipelineRules
 from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 

@@ -37,7 +37,7 @@ class RowSums:
         self._factor = rows.factor.reshape(self._row.shape)
 
         self._sums = np.zeros(len(rows.lower))
-        layers, gpus, _ = np.indices(slots.shape, sparse=True)
+        layers, gpus, _ = np.indices(slots.shape)
         self._add(self._cells(layers, gpus, slots), 1.0)
 
     def book(self, layers: IntArray, slots: IntArray, experts: IntArray) -> None:
@@ -99,7 +99,7 @@ class RowSums:
 
     def _cells(self, layers: IntArray, gpus: IntArray, experts: IntArray) -> IntArray:
         _, _, gpu_count, expert_count = self._rows.row.shape
-        return (layers * gpu_count + gpus) * expert_count + experts
+        return np.asarray((layers * gpu_count + gpus) * expert_count + experts)
 
     def _are_outside(self, rows: IntArray, sums: FloatArray) -> BoolArray:
         return np.asarray((sums < self._rows.lower[rows]) | (sums > self._rows.upper[rows]))

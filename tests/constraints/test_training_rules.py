@@ -2,19 +2,17 @@
 
 import functools
 import itertools
-import json
 import math
 
 import numpy as np
 import pytest
 from repeats import repeated
-from ruled_instances import broken, rule
+from ruled_instances import broken, edited_verification, rule
 
 import planner as pl
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.search_space.placements import QUOTA_SCOPE, SCOPE
-from planner.results.document import document, seal
 
 LAYERS = 6
 MODEL = {"kind": "transformer", "layers": LAYERS, "hidden": 2048, "heads": 16, "vocabulary": 8192}
@@ -233,12 +231,6 @@ def test_a_proof_relies_on_the_rules_that_it_names(free, ruled):
     assert ruled.bound_verified
     assert ruled.value > free.value
     assert ruled.certificate.rules == ("quota", "short end")
-
-
-def edited_verification(result, path, **changes):
-    values, _ = document(result.model_copy(update=changes))
-    path.write_text(json.dumps(values | {"sha256": seal(values)}))
-    return pl.verify(path)
 
 
 def test_verify_refutes_an_edited_plan_or_certificate(free, ruled, tmp_path):

@@ -1,7 +1,12 @@
 """Small instances for tests of the field `constraints`."""
 
+import json
+
 import networkx as nx
 import numpy as np
+
+import planner as pl
+from planner.results.document import document, seal
 
 
 def gossip(*constraints, **fields):
@@ -64,6 +69,12 @@ def rule(quantity, name="rule", **fields):
 def broken(result):
     """Return the paths of the constraints that a result's plan violates."""
     return [each.constraint for each in result.violations if each.code == "constraint-violated"]
+
+
+def edited_verification(result, path, **changes):
+    values, _ = document(result.model_copy(update=changes))
+    path.write_text(json.dumps(values | {"sha256": seal(values)}))
+    return pl.verify(path)
 
 
 def wan(*constraints, seed=0, splitting="free", **topology):

@@ -106,7 +106,8 @@ def _refuses_rule(rule: Rule) -> tuple[str, str] | None:
 
     # A sum of non-negative terms is 0 exactly if it is so in each layer.
     is_ban = rule.upper == 0 and (terms.data >= 0).all()
-    if not spans_layers or is_ban:
+    is_off = not rule.constraint.limits
+    if not spans_layers or is_ban or is_off:
         return None
     message = f"`{rule.name}` adds up several layers, which only `at_most: 0` may do"
     return message, "Add `layer` to `for_each`, or select one layer in `where`."

@@ -143,7 +143,7 @@ def rule_conflict(
 
     # A placement meets the other rows, so its violations of the rules make up the shortfall.
     missing = shortfall / abs(y[is_of_rule]).max()
-    named = [rules[owner] for owner in np.unique(rows.owner[used][is_of_rule])]
+    named = [rules[owner] for owner in np.unique(rows.owner[used][is_of_rule]).tolist()]
     names = " and ".join(f"`{rule.name}`" for rule in named)
     return Reason(
         code="constraints-without-room",

@@ -40,7 +40,7 @@ def costs_by_layer_count(
     large_size = np.where(large_count, small_size + 1, small_size)
 
     # From here on, the last two axes are `[layer count, metric]`.
-    by_size = _costs_by_chunk_size(pipeline, small_size[-1] + 1, mix)
+    by_size = _costs_by_chunk_size(pipeline, int(small_size[-1]) + 1, mix)
     small = by_size[:, :, :, small_size]
     large = by_size[:, :, :, large_size]
 

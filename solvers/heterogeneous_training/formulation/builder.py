@@ -19,14 +19,14 @@ import numpy as np
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, SpentError
-from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.evaluate import evaluate
-from planner.models.heterogeneous_training.evaluation.quantities import (
+from planner.models.heterogeneous_training.constraints.quantities import (
     GPUS,
     LAYERS,
     TENSOR,
     plan_values,
 )
+from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (

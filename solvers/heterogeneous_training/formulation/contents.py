@@ -55,7 +55,7 @@ def _enumerate_contents(
 ) -> tuple[list[FloatArray], str | None]:
     """Return each stage's contents as `[content, turn, kind]`, and why they are approximate."""
     # A stage has its minimum of layers, plus up to all the layers that no stage requires.
-    spare_layers = max(pipeline.view.layers - pipeline.min_layers.sum(), 0)
+    spare_layers = max(pipeline.view.layers - int(pipeline.min_layers.sum()), 0)
     layer_counts = pipeline.min_layers + np.arange(spare_layers + 1)[:, None]  # [count, stage]
     # [stage, count, turn]
     sizes_by_stage = chunk_sizes(layer_counts, pipeline.chunks).transpose(1, 2, 0)

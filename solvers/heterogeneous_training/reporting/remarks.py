@@ -14,7 +14,7 @@ from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.constraints.compilation import rules_of
 from planner.models.descriptions.attention_kernels import WIDEST_HEAD
-from planner.models.heterogeneous_training.evaluation.quantities import QUANTITIES, TENSOR
+from planner.models.heterogeneous_training.constraints.quantities import QUANTITIES, TENSOR
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.reporting.tcp import assumed_tcp_nics, tcp_traffic

@@ -13,10 +13,11 @@ import numpy as np
 
 from planner.models.base.errors import StoppedError
 from planner.models.constraints.rule import Rule
+from planner.models.heterogeneous_training.constraints.integer_rows import IntegerRows
+from planner.models.heterogeneous_training.constraints.quantities import GPUS
+from planner.models.heterogeneous_training.constraints.stage_limits import is_coupled
 from planner.models.heterogeneous_training.evaluate import evaluate
-from planner.models.heterogeneous_training.evaluation.integer_rows import IntegerRows
-from planner.models.heterogeneous_training.evaluation.quantities import GPUS
-from planner.models.heterogeneous_training.evaluation.stage_limits import is_coupled
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.certificate import PeriodCertificate
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
@@ -63,7 +64,7 @@ def _try_uniform_tensor(search: LayoutSearch) -> None:
     per_stage = tuple(name for name in search.view.search.per_stage if name != "tensor")
     uniform = narrowed(search.instance, {"per_stage": per_stage})
     plan = run_phases(LayoutSearch(uniform, search.run.part(_UNIFORM_TIME_SHARE)), scales=(1,)).plan
-    if plan is None:
+    if not isinstance(plan, PipelinePlan):
         return
 
     evaluation = evaluate(search.instance, plan)

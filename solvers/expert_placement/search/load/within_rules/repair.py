@@ -94,7 +94,7 @@ def _neighbourhoods(view: View, is_held: BoolArray) -> Iterator[BoolArray]:
 
     # The descent will move most replicas anyway, so a few GPUs for each expert usually suffice.
     if is_held.size > _SMALL_PROGRAM and not view.counts_moves:
-        gpu, expert = np.indices(is_held.shape, sparse=True)
+        gpu, expert = np.indices(is_held.shape)
         yield np.append(is_held | ((gpu + expert) % _GPU_STRIDE == 0), has_group)
 
     if groups:

@@ -2,8 +2,9 @@
 
 import numpy as np
 
-from planner.models.heterogeneous_training.evaluation.integer_rows import ROUNDING
-from planner.models.heterogeneous_training.evaluation.stage_limits import StageLimits
+from planner.models.base.arrays import FloatArray
+from planner.models.heterogeneous_training.constraints.integer_rows import ROUNDING
+from planner.models.heterogeneous_training.constraints.stage_limits import StageLimits
 from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import (
     Allocation,
     Arrangement,
@@ -44,7 +45,7 @@ def moved_within(
     The best stage is given first. In a tie, the worst one moves, to the fastest cluster.
     """
     factors = limits.gpu_factors  # [row, stage, cluster]
-    gpus = np.zeros(factors.shape[1:])
+    gpus: FloatArray = np.zeros(factors.shape[1:])
     for position, stage in enumerate(stages):
         for cluster, replicas in stage.parts:
             gpus[position, cluster] = replicas * stage.tensor

@@ -14,9 +14,8 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.constraints.compilation import rules_of
 from planner.models.constraints.fields import constraints_of
 from planner.models.constraints.rule import Rule
-from planner.models.heterogeneous_training.costs.places import Place
-from planner.models.heterogeneous_training.evaluation.integer_rows import IntegerRows, integer_rows
-from planner.models.heterogeneous_training.evaluation.quantities import (
+from planner.models.heterogeneous_training.constraints.integer_rows import IntegerRows, integer_rows
+from planner.models.heterogeneous_training.constraints.quantities import (
     GPUS,
     LAYERS,
     QUANTITIES,
@@ -26,6 +25,7 @@ from planner.models.heterogeneous_training.evaluation.quantities import (
     plan_values,
     with_stages,
 )
+from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.input.fields import Fields
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
