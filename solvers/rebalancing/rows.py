@@ -37,7 +37,8 @@ class RowSums:
         self._factor = rows.factor.reshape(self._row.shape)
 
         self._sums = np.zeros(len(rows.lower))
-        layers, gpus, _ = np.indices(slots.shape)
+        layers = np.arange(slots.shape[0])[:, None, None]
+        gpus = np.arange(slots.shape[1])[:, None]
         self._add(self._cells(layers, gpus, slots), 1.0)
 
     def book(self, layers: IntArray, slots: IntArray, experts: IntArray) -> None:

@@ -11,6 +11,7 @@ from repeats import repeated
 from ruled_instances import broken, edited_verification, rule
 
 import planner as pl
+from planner.solvers.expert_placement.formulation import builder
 
 GPUS, NODES, EXPERTS, SLOTS = 4, 2, 4, 2
 CURRENT = [[0, 1, 2, 3, 0, 1, 2, 3]]
@@ -285,3 +286,42 @@ def test_the_export_has_the_map_and_warns_of_rebalancing(tmp_path, caplog):
 def test_a_wrong_rule_is_refused_with_the_nearest_one(written, words):
     with pytest.raises(pl.InputError, match=words):
         pl.load(server(written))
+
+
+@pytest.fixture
+def without_loads(monkeypatch):
+    """Give `server` the model of DeepSeek-V3's size, which has no loads."""
+    monkeypatch.setattr(builder, "_keeps_counts", lambda instance: True)
+    monkeypatch.setattr(builder, "_omits_loads", lambda instance: True)
+
+
+def test_added_rows_on_copies_may_change_the_replica_counts(free, without_loads):
+    replicas = counts(free.plan.experts, gpus=12).sum(axis=1)
+    lone, other = np.flatnonzero(replicas[0] == 1)[:2].tolist()
+    formulation = pl.formulate(server(), around=free)
+    copies = formulation.variables["copies"]
+
+    formulation.add(sum(copies[0, lone, gpu] for gpu in range(12)) >= 3)
+    # These rows overlap, and the bound is a row too.
+    formulation.add([copies[0, lone, gpu] + copies[0, lone, gpu + 1] <= 1 for gpu in range(11)])
+    formulation.add(2 * copies[0, other, 4] + copies[0, other, 5] == 3)
+    copies[0, lone, 7].lowBound = 1
+    placed = counts(formulation.solve().plan.experts, gpus=12)
+
+    gpus = np.flatnonzero(placed[0, :, lone])
+    assert len(gpus) >= 3
+    assert 7 in gpus
+    assert np.diff(gpus).min() >= 2
+    assert placed[0, 4:6, other].all()
+    assert (placed[1] == counts(free.plan.experts, gpus=12)[1]).all()
+
+
+def test_added_rows_over_several_layers_still_hold(free, without_loads):
+    formulation = pl.formulate(server(), around=free)
+    copies = formulation.variables["copies"]
+    held = counts(free.plan.experts, gpus=12)[:, 0]
+    cells = [(layer, expert) for layer, expert in np.argwhere(held).tolist()]
+
+    formulation.add(sum(copies[layer, expert, 0] for layer, expert in cells) == 7)
+    placed = counts(formulation.solve().plan.experts, gpus=12)
+    assert (placed[:, 0] * held).sum() == 7

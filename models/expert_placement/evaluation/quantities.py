@@ -113,22 +113,21 @@ def _refuses_rule(rule: Rule) -> tuple[str, str] | None:
     return message, "Add `layer` to `for_each`, or select one layer in `where`."
 
 
-QUANTITIES = (
-    PlanQuantity(
-        name="copies",
-        meaning="The replicas of an expert on a GPU, for the load objectives. A sum stays within "
-        "one layer, unless its limit is `at_most: 0`.",
-        columns={
-            "layer": "the MoE layer, from 0",
-            "gpu": "the GPU, from 0; a failed one keeps its number",
-            "node": "the GPU's node, from 0",
-            "expert": "the expert, from 0",
-            "load_rank": "0 for the layer's busiest expert on the planned loads; ties by number",
-        },
-        cells=_cells,
-        values=_values,
-        is_integer=True,
-        refuses=_refuses,
-        refuses_rule=_refuses_rule,
-    ),
+COPIES = PlanQuantity(
+    name="copies",
+    meaning="The replicas of an expert on a GPU, for the load objectives. A sum stays within "
+    "one layer, unless its limit is `at_most: 0`.",
+    columns={
+        "layer": "the MoE layer, from 0",
+        "gpu": "the GPU, from 0; a failed one keeps its number",
+        "node": "the GPU's node, from 0",
+        "expert": "the expert, from 0",
+        "load_rank": "0 for the layer's busiest expert on the planned loads; ties by number",
+    },
+    cells=_cells,
+    values=_values,
+    is_integer=True,
+    refuses=_refuses,
+    refuses_rule=_refuses_rule,
 )
+QUANTITIES = (COPIES,)

@@ -66,7 +66,7 @@ _GIVEN_COUNTS = PlanWarning(
     field="pin",
     message=(
         "The replica counts were chosen without the added constraints. For other counts, pass "
-        "another plan as `around`. The field `pin` leaves the counts free."
+        "another plan as `around`. The fields `pin` and `constraints` leave the counts free."
     ),
 )
 
@@ -236,6 +236,7 @@ def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulat
     """Return the model without loads, whose `solve` moves few replicas of the plan `around`."""
     # That module loads PuLP, which a refusal does not need.
     from planner.solvers.expert_placement.formulation.fewest_moves import FewestMoves
+    from planner.solvers.expert_placement.search.load.within_rules.added_rows import solve_partial
 
     view = instance.view
     if evaluate(instance, around).violations:
@@ -252,14 +253,14 @@ def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulat
         unit=str(OBJECTIVES[view.fields.objective].unit),
         accuracy="restriction",
         scope=(
-            f"every placement with the {given} of one plan, but `model` has only the added "
-            "constraints and no loads: `solve` moves few replicas, and then balances by swaps"
+            f"at least every placement with the {given} of one plan, but `model` has only the "
+            "added constraints and no loads: `solve` moves few replicas, and then balances them"
         ),
         bound_scope=f"the given {given}",
         decode=lambda values: _plan(view, moves.placement(values)),
         _fixed_choices=_warn_of_counts,
         _assignment=partial(counts_of_plan, view, moves.copies.created),
-        _solve_partial=moves.solve,
+        _solve_partial=partial(solve_partial, instance, moves),
         _is_too_large_to_search=True,
     )
 

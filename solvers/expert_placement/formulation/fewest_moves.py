@@ -1,4 +1,4 @@
-"""Fits a large placement to a user's rows: an ILP for the fewest moves, and then swaps for balance.
+"""Fits a large placement to rows that `constraints` cannot state: an ILP, and then swaps.
 
 The user's model has only the added rows. Each solve extends it to an ILP over some *free* counts
 n[l, g, e], the replicas of an expert on a GPU, while the others keep the plan's values m. It has
@@ -47,13 +47,16 @@ class FewestMoves:
         self.copies = LazyCopies(view, Problem("placement"))
         self.counts = replicas_by_gpu(plan.by_gpu(view), view.experts)
         self._placed = plan.by_gpu(view)  # The result of the last solve.
+        self.most = self._most_around(self.counts)
 
-        is_allowed = np.ones(self.counts.shape, bool)
-        if view.pin_mask is not None:
-            is_allowed &= view.pin_mask
-        if view.confined_groups:
-            is_allowed &= self._in_same_node(self.counts > 0)
-        self.most = np.where(is_allowed, self.copies.most, 0)
+    def _most_around(self, counts: IntArray) -> IntArray:
+        """Return the highest counts within the pins, if each group keeps its node of `counts`."""
+        is_allowed = np.ones(counts.shape, bool)
+        if self.view.pin_mask is not None:
+            is_allowed &= self.view.pin_mask
+        if self.view.confined_groups:
+            is_allowed &= self._in_same_node(counts > 0)
+        return np.where(is_allowed, self.copies.most, 0)
 
     def placement(self, _: FloatArray) -> IntArray:
         """Return the experts [L, G, c] of the last solve, if the variables still agree with it."""
@@ -76,17 +79,23 @@ class FewestMoves:
         counts = self.counts.copy()
         for index, variable in free.items():
             counts[index] = round(variable.varValue)
-        for index, variable in self.copies.created.items():
-            variable.varValue = counts[index]
         experts = np.broadcast_to(np.arange(self.view.experts), counts.shape)
         placed = experts.ravel().repeat(counts.ravel()).reshape(self._placed.shape)
+        return self.balanced(model, placed, outcome, run)
+
+    def balanced(self, model: Any, placed: IntArray, outcome: Outcome, run: Run) -> Outcome:
+        """Return `outcome` with the solution that swaps reach from the experts `placed`."""
+        counts = replicas_by_gpu(placed, self.view.experts)
+        for index, variable in self.copies.created.items():
+            variable.varValue = counts[index]
 
         rows = model.constraints()
         if model.objective is not None:  # The swaps must keep the value of the user's objective.
             rows = [*rows, model.sense * (model.objective - model.objective.value()) <= 0]
         swap_run = run.part()
+        most = self._most_around(counts)
         self._placed = balance_by_swaps(
-            self.view, placed, self.plan, self.copies.created, rows, swap_run, self.most
+            self.view, placed.copy(), self.plan, self.copies.created, rows, swap_run, most
         )
         stopped_by = outcome.stopped_by or swap_run.ended_by
         return replace(outcome, values=values_of(columns_of(model)), stopped_by=stopped_by)

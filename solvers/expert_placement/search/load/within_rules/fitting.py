@@ -6,11 +6,13 @@
 4. Small layers go on to the exact programs of `packing`.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, IntArray
+from planner.models.constraints.rule import Rule
 from planner.models.expert_placement.costs.objectives import moves
 from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
 from planner.models.expert_placement.evaluate import scored_pair
@@ -56,7 +58,7 @@ def fit(instance: ExpertPlacement, run: Run) -> Answer:
     view = instance.view
     relaxed: Answer = run.options["start"]
     assert isinstance(relaxed.plan, Placement)
-    fitter = _Fitter(instance, is_unfinished=relaxed.stopped_by == "time")
+    fitter = Fitter(instance, expert_rules(instance), is_unfinished=relaxed.stopped_by == "time")
 
     whole_run = run.part()  # It records whether any of its parts was stopped.
     with blas_threads(run.budget.workers):
@@ -74,14 +76,16 @@ def fit(instance: ExpertPlacement, run: Run) -> Answer:
     return replace(answer, stopped_by=run.stopping() or whole_run.ended_by or answer.stopped_by)
 
 
-class _Fitter:
+class Fitter:
     """Fits a plan and its trial to the same rules, each on its own view of the loads.
 
     If the search without rules `is_unfinished`, the layers that meet them are searched further too.
     """
 
-    def __init__(self, instance: ExpertPlacement, *, is_unfinished: bool) -> None:
-        self.rules = expert_rules(instance)
+    def __init__(
+        self, instance: ExpertPlacement, rules: Sequence[Rule], *, is_unfinished: bool
+    ) -> None:
+        self.rules = rules
         self._view = instance.view
         self._rows = row_tables(instance.view, self.rules)
         self._is_small = refuses_packing(instance) is None and fits_packing(instance) is not None
