@@ -8,5 +8,6 @@ There are three kinds of rule:
   are *barred* for those flows, which must therefore not be hashed.
 - A *cap* limits the `traffic` of one link, over all steps and repeats.
 
-`switches` has the labels, `links` and `passages` the cells and values, and `ruled_view` the view.
+`quantities` declares what can be limited, also on a graph. `switches` has a fabric's labels,
+`links` and `passages` its cells and values, `ruled_view` its view, and `cuts` its lower bounds.
 """

@@ -1,17 +1,14 @@
 """What the operator of a fabric must see to, or the running system leaves the `constraints`."""
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from planner.models.base.readable import counted
 from planner.models.constraints.rule import Rule
 from planner.models.flow_splitting.constraints.kinds import is_headroom
-
-if TYPE_CHECKING:
-    from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.view import View
 
 
-def duties(instance: "FlowSplitting", rules: Sequence[Rule]) -> Iterator[tuple[str, str]]:
+def duties(view: View, rules: Sequence[Rule]) -> Iterator[tuple[str, str]]:
     """Yield a label and a sentence for the paced links, and for routes that a failure ends."""
     limits = [
         f"the {counted(rule.matrix.nnz, 'link')} of `{rule.name}` to {100 * rule.upper:g} %"
@@ -22,5 +19,5 @@ def duties(instance: "FlowSplitting", rules: Sequence[Rule]) -> Iterator[tuple[s
         text = f"Routes do not pace: limit this traffic on {', and on '.join(limits)} of the rate."
         yield "pacing", f"{text} All times assume that."
 
-    if instance.view.limits_traffic:
+    if view.limits_traffic:
         yield "failover", "If a link fails, rerouted flows may violate `constraints` on `traffic`."

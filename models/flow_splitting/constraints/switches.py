@@ -9,7 +9,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.plan_quantity import Column
-from planner.models.flow_splitting.evaluation.fabric_names import FabricNames
+from planner.models.flow_splitting.network.fabric_names import FabricNames
 from planner.models.flow_splitting.network.routes import CORE_DOWN, LEAF_DOWN, NO_PATH, Routes
 from planner.models.flow_splitting.plans.next_hops import link_tails
 from planner.models.flow_splitting.view import View

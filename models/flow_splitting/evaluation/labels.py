@@ -10,8 +10,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
-from planner.models.flow_splitting.evaluation.fabric_names import FabricNames, LinkLabel
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.fabric_names import FabricNames, LinkLabel
 from planner.models.flow_splitting.network.routes import CORE_DOWN, CORE_UP, Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Traffic
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine

@@ -12,6 +12,8 @@ rounded down.
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.constraints.cuts import ruled_cut_bound
+from planner.models.flow_splitting.costs.counting import GroupKey, group_time, groups_by_tier
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Step
 from planner.models.flow_splitting.proofs.certificate import (
@@ -19,7 +21,6 @@ from planner.models.flow_splitting.proofs.certificate import (
     DegreeProof,
     RuledCutProof,
 )
-from planner.models.flow_splitting.proofs.counting import GroupKey, group_time, groups_by_tier
 from planner.models.flow_splitting.proofs.degree import degree_bound, nic_bound
 from planner.models.flow_splitting.proofs.metric import (
     arc_metric,
@@ -28,7 +29,6 @@ from planner.models.flow_splitting.proofs.metric import (
     widest_time,
 )
 from planner.models.flow_splitting.proofs.pairs import pair_time
-from planner.models.flow_splitting.proofs.ruled_cuts import ruled_cut_bound
 from planner.models.flow_splitting.proofs.subflow_count import subflow_bound
 from planner.models.flow_splitting.view import View
 

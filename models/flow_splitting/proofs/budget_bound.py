@@ -17,10 +17,10 @@ of leaves. Two arguments raise it:
 import numpy as np
 
 from planner.models.base.rounding import lower
+from planner.models.flow_splitting.costs.counting import FlowGroup, groups_by_tier
 from planner.models.flow_splitting.evaluation.budgets import budgets
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Step
-from planner.models.flow_splitting.proofs.counting import FlowGroup, groups_by_tier
 from planner.models.flow_splitting.proofs.degree import degree_bound
 from planner.models.flow_splitting.proofs.subflow_count import MAX_EXACT_GROUPS, extra_subflows
 from planner.models.flow_splitting.view import View

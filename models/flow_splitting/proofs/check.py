@@ -18,6 +18,7 @@ from planner.models.base.errors import PicklableError
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import certificate_violation, compare_values
 from planner.models.base.rounding import agrees, lower
+from planner.models.flow_splitting.constraints.cuts import ruled_cut_bound, ruled_jobs_bound
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.bounds import (
@@ -42,7 +43,6 @@ from planner.models.flow_splitting.proofs.certificate import (
 )
 from planner.models.flow_splitting.proofs.enumeration import step_bound
 from planner.models.flow_splitting.proofs.reachability import explain_unreachable, is_unreachable
-from planner.models.flow_splitting.proofs.ruled_cuts import ruled_cut_bound, ruled_jobs_bound
 from planner.models.flow_splitting.view import View
 
 # The meaning of each violation code of this problem, and an example.

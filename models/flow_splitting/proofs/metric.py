@@ -18,9 +18,9 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import lower
+from planner.models.flow_splitting.costs.counting import MAX_EXACT_INTEGER, MAX_ROUNDS, SLACK
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Traffic, leaf_demand
-from planner.models.flow_splitting.proofs.counting import MAX_EXACT_INTEGER, MAX_ROUNDS, SLACK
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 BLOCK_SIZE = 4_000_000

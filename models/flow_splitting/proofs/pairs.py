@@ -14,9 +14,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower
+from planner.models.flow_splitting.costs.counting import MAX_ROUNDS, SLACK, group_of, group_time
 from planner.models.flow_splitting.costs.cuts import load_over_rate, pair_cuts, sum_of_smaller
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Traffic, leaf_demand
-from planner.models.flow_splitting.proofs.counting import MAX_ROUNDS, SLACK, group_of, group_time
 from planner.models.topologies.fabrics.arrays import Fabric
 
 MAX_PAIRS = 64

@@ -24,15 +24,15 @@ import math
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.network.traffic import Step
-from planner.models.flow_splitting.proofs.counting import SLACK as ROUNDING
-from planner.models.flow_splitting.proofs.counting import (
+from planner.models.flow_splitting.costs.counting import SLACK as ROUNDING
+from planner.models.flow_splitting.costs.counting import (
     FlowGroup,
     GroupKey,
     group_of,
     groups_by_tier,
     may_fit,
 )
+from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.degree import degree_bound
 from planner.models.flow_splitting.view import View
 

@@ -13,6 +13,7 @@ first:
 import math
 from dataclasses import replace
 
+from planner.models.flow_splitting.constraints.cuts import ruled_cuts, ruled_job_bounds
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step
@@ -25,7 +26,6 @@ from planner.models.flow_splitting.proofs.certificate import (
     RuledCutProof,
     StepProof,
 )
-from planner.models.flow_splitting.proofs.ruled_cuts import ruled_cuts, ruled_job_bounds
 from planner.models.flow_splitting.reporting.bottleneck.cause import Cause, format_time
 from planner.models.flow_splitting.reporting.bottleneck.cuts import dual_cut_cause, tier_cause
 from planner.models.flow_splitting.reporting.bottleneck.ends import (

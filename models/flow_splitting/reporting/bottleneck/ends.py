@@ -15,11 +15,11 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.costs.counting import GroupKey, end_groups, group_time
 from planner.models.flow_splitting.costs.cuts import load_over_rate, pair_cuts
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step, leaf_demand
-from planner.models.flow_splitting.proofs.counting import GroupKey, end_groups, group_time
 from planner.models.flow_splitting.reporting.bottleneck.cause import (
     MAX_NAMED,
     Cause,

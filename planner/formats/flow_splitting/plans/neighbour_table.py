@@ -22,9 +22,9 @@ from typing import NamedTuple
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.loading.words import choices
-from planner.models.flow_splitting.evaluation.fabric_names import LinkLabel
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.fabric_names import LinkLabel
 from planner.models.flow_splitting.network.routes import CORE_DOWN, LEAF_DOWN, LEAF_UP, Routes
 
 _INTERFACE = re.compile(r"[A-Za-z][\w.-]{0,14}", re.ASCII)

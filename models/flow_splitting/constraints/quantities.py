@@ -1,6 +1,6 @@
 """The quantities of a routing that `constraints` can limit: link loads and shares of flows.
 
-The cells and values here are those of a graph. `constraints/` has those of a fabric.
+The cells and values here are those of a graph. `kinds` chooses those of a fabric.
 """
 
 from __future__ import annotations

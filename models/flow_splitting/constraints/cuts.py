@@ -16,6 +16,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import order_by, sum_by
 from planner.models.base.rounding import lower
 from planner.models.constraints.rule import TOLERANCE
+from planner.models.flow_splitting.costs.counting import group_of, group_time, sizes_by_end
 from planner.models.flow_splitting.costs.nic_time import phase_times
 from planner.models.flow_splitting.network.routes import (
     CORE_DOWN,
@@ -25,7 +26,6 @@ from planner.models.flow_splitting.network.routes import (
     Routes,
 )
 from planner.models.flow_splitting.network.traffic import Bars, Step
-from planner.models.flow_splitting.proofs.counting import group_of, group_time, sizes_by_end
 from planner.models.flow_splitting.view import View
 
 
