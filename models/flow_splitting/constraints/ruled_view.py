@@ -31,7 +31,9 @@ def with_rates(view: View, rate: FloatArray) -> View:
     assert fabric is not None
     routes = Routes(fabric)
     _, *flat_tiers = np.split(rate, routes.tier_start[:-1])
-    up, down, *others = map(np.reshape, flat_tiers, map(np.shape, routes.tiers))
+    up, down, *others = (
+        flat.reshape(tier.shape) for flat, tier in zip(flat_tiers, routes.tiers, strict=True)
+    )
 
     fabric = replace(fabric, up=up, down=down)
     if fabric.core is not None:
@@ -56,7 +58,7 @@ def with_bars(view: View, rules: Sequence[Avoidance]) -> View:
     flow_class = np.zeros(is_bound.shape[1], dtype=np.int64)
     for of_rule in is_bound:
         _, first, flow_class = np.unique(2 * flow_class + of_rule, True, True)
-    rules_by_class = [np.flatnonzero(column) for column in is_bound[:, first].T]
+    rules_by_class = [np.flatnonzero(column).tolist() for column in is_bound[:, first].T]
 
     links = np.array([rule.links for rule in rules])
     barred = np.array([links[own].any(axis=0) for own in rules_by_class])
