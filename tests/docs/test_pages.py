@@ -74,11 +74,12 @@ def test_the_documented_training_instance_loads_as_each_training_problem(problem
 
 def test_the_readme_shows_the_instance_that_it_solves_without_a_warning():
     blocks = BLOCK.finditer((ROOT / "README.md").read_text(encoding="utf-8"))
-    [shown] = (block["body"] for block in blocks if block["language"] == "yaml")
+    shown, rule = (block["body"] for block in blocks if block["language"] == "yaml")
     file = ROOT / "instances/flow_splitting/fabric.yaml"
     assert file.read_text(encoding="utf-8").startswith(shown)
     result = pl.solve(file)
     assert (result.value, result.warnings) == (pl.solve(shown).value, ())
+    assert pl.solve(shown + rule).value > result.value
 
 
 def test_ci_runs_the_readmes_two_commands_of_which_only_the_second_is_editable():

@@ -2,6 +2,11 @@
 
 Each case adds rules that the default plan violates to a shipped example. Times are CPU time with
 one thread. The methods run in the measuring process, which has loaded the solvers' libraries.
+
+The second table compares two cases with a hand-written model, which `pl.evaluator` scores. Its
+solver gets the time that we took, and then ten times that. For gossip among 200 workers in four
+regions, it is the SDP in CVXPY and SCS, and a higher value is better. For `flaky_node`, it is one
+ILP per layer in HiGHS, with greedy replica counts, and a lower value is better.
 """
 
 import os
@@ -19,8 +24,15 @@ WITH_RULES = (
     "flow_splitting/sovereign_wan",
     "gossip_rates/metered_regions",
     "entanglement_scheduling/contracts",
+    "heterogeneous_training/borrowed_pool",
+    "expert_placement/flaky_node",
 )
 ADDED_RULES: dict[str, dict[str, Any]] = {
+    "expert_placement/deepseek_on_dgx": {
+        "sum": "copies",
+        "for_each": ["layer", "node", "expert"],
+        "at_most": 1,
+    },
     "hierarchical_sharding/llama_70b_h100": {"sum": "memory", "at_most": "48 GiB"},
     "flow_splitting/sndlib_germany50": {
         "sum": "share",
@@ -38,7 +50,8 @@ ADDED_RULES: dict[str, dict[str, Any]] = {
 
 def report(*, quick: bool, repeats: int) -> str:
     """Measure each case once."""
-    cases = {name: pl.load(INSTANCES / f"{name}.yaml") for name in WITH_RULES[: 1 if quick else 4]}
+    names = WITH_RULES[:1] if quick else WITH_RULES
+    cases = {name: pl.load(INSTANCES / f"{name}.yaml") for name in names}
     with mock.patch.dict(os.environ, PLANNER_IN_PROCESS="1"):
         for instance in cases.values():  # This loads the libraries.
             pl.solve(instance, workers=1)
@@ -48,9 +61,30 @@ def report(*, quick: bool, repeats: int) -> str:
                 rules = {"constraints": [{"name": "rule", **rule}]}
                 cases[name] = pl.load(INSTANCES / f"{name}.yaml", overrides=rules)
         rows = [_row(name, instance) for name, instance in cases.items()]
+        comparison = "" if quick else f"\n\n{_hand_written(cases['expert_placement/flaky_node'])}"
 
     head = ["example", "objective without", "with", "status", "CPU s without", "with", "ratio"]
-    return table(head, rows)
+    return table(head, rows) + comparison
+
+
+def _hand_written(experts: pl.Instance) -> str:
+    from benchmarks.support.hand_written_rules import expert_map, gossip_rates, regions
+
+    cases = {"gossip": (regions(), gossip_rates), "`flaky_node`": (experts, expert_map)}
+    rows = []
+    for name, (instance, model) in cases.items():
+        ours, seconds = _timed(pl.load(instance))
+        row = [name, f"{ours.value:.4g} in {seconds:.1f} s"]
+        for factor in (1, 10):
+            start = time.process_time()
+            plan = model(instance, factor * seconds)
+            spent = time.process_time() - start
+
+            scores = None if plan is None else pl.evaluator(instance)(plan)
+            value = f"{scores.value:.4g}" if scores and scores.feasible else "no plan"
+            row.append(f"{value} in {spent:.1f} s")
+        rows.append(row)
+    return table(["case", "topoplan", "hand-written", "with ten times the time"], rows)
 
 
 def _row(name: str, instance: pl.Instance) -> list[str]:

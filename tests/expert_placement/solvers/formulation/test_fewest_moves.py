@@ -1,4 +1,7 @@
-"""The expert model without loads, against all placements with the same replica counts."""
+"""The expert model without loads, against all placements.
+
+A named back end keeps the replica counts; the search for `constraints` may change them.
+"""
 
 import itertools
 
@@ -61,6 +64,7 @@ FIELDS = {
 @repeated("seed", range(20), quick=2, in_ci=6)
 @pytest.mark.parametrize("name", FIELDS)
 def test_random_rows_are_met_whenever_some_placement_meets_them(always_large, name, seed):
+    backend = "highs" if seed % 2 or name == "shared_gpus" else None
     instance = question(seed, **FIELDS[name])
     factors = np.random.default_rng(seed).choice([-1, 0, 0, 1], (3, 4, 6))
     caps = (factors * counts_of(SLOTS)).sum(axis=(1, 2)) - [1 + seed % 3, seed % 2, 0]
@@ -73,11 +77,19 @@ def test_random_rows_are_met_whenever_some_placement_meets_them(always_large, na
     for row, cap in zip(factors, caps.tolist(), strict=True):
         terms = [int(row[gpu, e]) * copies[0, e, gpu] for gpu, e in np.argwhere(row)]
         model.add(sum(terms) <= cap)
-    result = model.solve()
+    result = model.solve(backend=backend)
 
-    in_order = {each for each in itertools.permutations(SLOTS) if each[0] <= each[1]}
-    placements = (each for each in in_order if each[2] <= each[3] and each[4] <= each[5])
-    exists = any(meets_rows(each) and value_of(instance, each) for each in placements)
+    pairs = list(itertools.combinations_with_replacement(range(6), 2))
+    on_gpu = (np.array(pairs)[:, :, None] == np.arange(6)).sum(axis=1)
+    chosen = np.indices([len(pairs)] * 4).reshape(4, -1).T
+    counts = on_gpu[chosen]  # [placement, GPU, expert]
+    is_allowed = (np.einsum("rge,pge->pr", factors, counts) <= caps).all(axis=1)
+    is_allowed &= counts.sum(axis=1).all(axis=1)
+    if backend:
+        is_allowed &= (counts.sum(axis=1) == counts_of(SLOTS).sum(axis=0)).all(axis=1)
+
+    placements = np.array(pairs)[chosen[is_allowed]].reshape(-1, 1, 8)
+    exists = len(placements) and pl.evaluator(instance)(placements).feasible.any()
     assert (result.has_plan, result.is_infeasible) == (exists, not exists)
     if not exists:
         return
@@ -89,7 +101,8 @@ def test_random_rows_are_met_whenever_some_placement_meets_them(always_large, na
     for i, j in itertools.combinations(range(8), 2):
         swapped = slots.copy()
         swapped[[i, j]] = slots[[j, i]]
-        may_change_shares = name == "nearest" and 0 in slots[[i, j]]
+        is_replicated = np.bincount(slots)[slots[[i, j]]] > 1
+        may_change_shares = name == "nearest" and is_replicated.any()
         if meets_rows(swapped) and not may_change_shares:
             assert (value_of(instance, swapped) or np.inf) >= result.value * (1 - 1e-6)
 
@@ -100,11 +113,11 @@ def test_groups_stay_on_their_nodes(always_large):
     model = pl.formulate(instance, around=around)
     copies = model.variables["copies"]
     model.add(copies[0, 1, 0] == 0, "first")
-    assert model.solve().plan.experts[0, :4].tolist() == [0, 2, 0, 1]
+    assert np.sort(model.solve().plan.experts[0, :4].reshape(2, 2)).tolist() == [[0, 2], [0, 1]]
 
     model.add(copies[0, 4, 3] == 1, "harmless")
     model.add(copies[0, 1, 1] == 0, "second")
-    result = model.solve()
+    result = model.solve(backend="highs")
     assert result.bound_scope.startswith("the given replica counts and nodes of groups")
     assert model.conflict == (("first", "second"), True, None)
 
