@@ -12,6 +12,10 @@ from ruled_instances import broken, edited_verification, rule
 
 import planner as pl
 from planner.solvers.expert_placement.formulation import builder
+from planner.solvers.expert_placement.search.load.within_rules.added_rows import (
+    _disjoint_groups,
+    _Row,
+)
 
 GPUS, NODES, EXPERTS, SLOTS = 4, 2, 4, 2
 CURRENT = [[0, 1, 2, 3, 0, 1, 2, 3]]
@@ -291,14 +295,14 @@ def test_a_wrong_rule_is_refused_with_the_nearest_one(written, words):
 @pytest.fixture
 def without_loads(monkeypatch):
     """Give `server` the model of DeepSeek-V3's size, which has no loads."""
-    monkeypatch.setattr(builder, "_keeps_counts", lambda instance: True)
-    monkeypatch.setattr(builder, "_omits_loads", lambda instance: True)
+    monkeypatch.setattr(builder, "_refuses_load", lambda view, **_: "it is too large")
 
 
 def test_added_rows_on_copies_may_change_the_replica_counts(free, without_loads):
     replicas = counts(free.plan.experts, gpus=12).sum(axis=1)
     lone, other = np.flatnonzero(replicas[0] == 1)[:2].tolist()
     formulation = pl.formulate(server(), around=free)
+    assert "no loads" in formulation.scope
     copies = formulation.variables["copies"]
 
     formulation.add(sum(copies[0, lone, gpu] for gpu in range(12)) >= 3)
@@ -325,3 +329,20 @@ def test_added_rows_over_several_layers_still_hold(free, without_loads):
     formulation.add(sum(copies[layer, expert, 0] for layer, expert in cells) == 7)
     placed = counts(formulation.solve().plan.experts, gpus=12)
     assert (placed[:, 0] * held).sum() == 7
+
+
+def test_added_rows_that_share_an_entry_are_in_different_rules():
+    """The descent keeps one row per entry and rule."""
+    rows = [_Row({0: 1, 1: 1}, 0, 1), _Row({1: 1, 2: 1}, 0, 1), _Row({2: 1, 3: 1}, 0, 1)]
+    other_limit = _Row({4: 1}, 1, 1)
+    assert _disjoint_groups(iter([*rows, other_limit])) == [rows[::2], rows[1:2], [other_limit]]
+
+
+def test_a_trial_is_fitted_although_the_plan_meets_the_rule(free):
+    only_in_trial = counts(free.plan.trial.experts, gpus=12) > counts(free.plan.experts, gpus=12)
+    layer, gpu, expert = np.argwhere(only_in_trial)[0].tolist()
+    ban = rule("copies", where={"layer": layer, "gpu": gpu, "expert": expert}, at_most=0)
+
+    plan = pl.solve(server(ban)).plan
+    assert (plan.experts == free.plan.experts).all()
+    assert not counts(plan.trial.experts, gpus=12)[layer, gpu, expert]
