@@ -44,14 +44,26 @@ STREAM_LENGTH = 2**40
 """Counters of each step, so that the steps are sampled independently."""
 
 
+GROUP, PORT, UPLINK, DOWNLINK = range(4)
+"""The axes of the paths within the pods; see the notes of `Forwarding`."""
+CORE_SWITCH, CORE_LANE = range(3, 5)
+"""The axes that follow `UPLINK` for the links between a spine and the core."""
+
+
+class _CorePaths(NamedTuple):
+    """Positions in `_CoreHops.up_links` and `_CoreHops.down_links`, as `take` counts them."""
+
+    up: IntArray
+    down: IntArray
+
+
 class _Paths(NamedTuple):
-    """A drawn path for each [sample, hashed subflow]; see the notes of `Forwarding`."""
+    """A drawn path for each [sample, hashed subflow]."""
 
     in_pods: IntArray
-    """The flat index of [group, port, uplink, downlink]."""
-    in_core: tuple[IntArray, ...]
-    """For the links up to a core switch and down from it, the flat index of [group, port, uplink,
-    core switch, lane]; empty on two tiers."""
+    """A position in an array over [group, port, uplink, downlink], as `take` counts it."""
+    in_core: _CorePaths | None
+    """`None` on two tiers."""
 
 
 class Forwarding:
@@ -106,33 +118,36 @@ class Forwarding:
         # pass the first core switch.
         lanes, spines, _, down_lanes = routes.shape
         ports = lanes if routes.fabric.port is not None else 1
-        up_lane, spine, down_lane = np.indices((lanes, spines, down_lanes)).reshape(3, -1)
+        choices = np.indices((lanes, spines, down_lanes))
+        up_lane, spine, down_lane = choices.reshape(3, ports, -1, down_lanes)
         self._route = routes.number(up_lane, spine, np.zeros_like(spine), down_lane)
-        shape = (len(representative), ports, lanes * spines // ports, down_lanes)
-        links = routes.links(representative[:, None], self._route).reshape(
-            len(routes.tiers), *shape
-        )
+        """By [port, uplink, downlink]."""
+        self._shape = (len(representative), *self._route.shape)
+        links = routes.links(representative[:, None], self._route.ravel())
+        links = links.reshape(len(routes.tiers), *self._shape)
 
         self._core = None
-        pod_links = links
+        self._links = links
+        """By [tier within the pods, group, port, uplink, downlink]."""
         if routes.fabric.core is not None:
             self._core = _CoreHops(routes, links[..., 0], target[representative], hops)
-            pod_links = np.delete(links, [CORE_UP, CORE_DOWN], axis=0)
-        self._links = pod_links.reshape(len(pod_links), -1)  # By [tier, path within the pods].
+            self._links = np.delete(links, [CORE_UP, CORE_DOWN], axis=0)
 
-        works = routes.rate[pod_links].min(axis=0) > 0  # By [group, port, uplink, downlink].
+        works = routes.rate[self._links].min(axis=0) > 0
         if self._core is not None:
-            works &= self._core.works[..., None]
+            works &= np.expand_dims(self._core.works, DOWNLINK)
 
-        def choice(works: BoolArray, next_links: IntArray) -> HopChoice:
-            return HopChoice(works, is_pinned_hop(next_links, target[representative], hops))
+        def is_pinned(next_links: IntArray) -> BoolArray:
+            return is_pinned_hop(next_links, target[representative], hops)
 
         # The ports, up and down, are the last two tiers. Without them, any link stands for the one.
-        self._port = choice(works.any(axis=(2, 3)), links[-2, :, :, 0, 0])
-        self._downlink = choice(works, links[LEAF_DOWN])
+        port_links = links[-2].take(0, axis=DOWNLINK).take(0, axis=UPLINK)
+        self._port = HopChoice(works.any(axis=(UPLINK, DOWNLINK)), is_pinned(port_links))
+        self._downlink = HopChoice(works, is_pinned(links[LEAF_DOWN]))
+
         # A flow within one leaf has an uplink only on the paths on which it changes planes.
-        is_pinned_uplink = is_pinned_hop(links[LEAF_UP], target[representative], hops)
-        self._uplink = HopChoice(works.any(axis=3), (is_pinned_uplink & works).any(axis=3))
+        has_pinned_uplink = is_pinned(links[LEAF_UP]) & works
+        self._uplink = HopChoice(works.any(axis=DOWNLINK), has_pinned_uplink.any(axis=DOWNLINK))
         self._group_count = len(representative)
 
     def with_subflows(self, subflows: PerFlow) -> Self:
@@ -149,7 +164,7 @@ class Forwarding:
 
         load = self._pinned_load.copy()
         for links in self._links:  # One tier at a time.
-            load += sum_by(links, path_load, len(load))
+            load += sum_by(links.ravel(), path_load, len(load))
         if self._core is not None:
             load += self._core.mean_loads(uplink_load)
         load[NO_LINK] = 0.0
@@ -167,7 +182,7 @@ class Forwarding:
         position, route = np.nonzero(share)
         flow = self.hashed[position]
         size = share[position, route] * self.routes.flows.size[flow]
-        return self._with_pinned(Routed(flow, self._route[route], size))
+        return self._with_pinned(Routed(flow, self._route.take(route), size))
 
     def times(self, samples: int, first: int = 0) -> FloatArray:
         """Return the busiest link's time[sample], from the sample `first` on."""
@@ -190,10 +205,12 @@ class Forwarding:
     def sample(self, number: int) -> Routed:
         """Return the pinned and the hashed subflows of one sample."""
         paths = next(self._draw_paths(1, number))
-        route = self._route[paths.in_pods[0] % len(self._route)]  # The path without its group.
-        if self._core is not None:
+        _group, port, uplink, downlink = np.unravel_index(paths.in_pods[0], self._shape)
+        route = self._route[port, uplink, downlink]
+        if self._core is not None and paths.in_core is not None:
             up_lane, spine, _, down_lane = self.routes.choices(route)
-            route = self.routes.number(up_lane, spine, self._core.choice(paths)[0], down_lane)
+            core = self._core.choice(paths.in_core)[0]
+            route = self.routes.number(up_lane, spine, core, down_lane)
         flow = self.hashed.repeat(self.subflows)
         return self._with_pinned(Routed(flow, route, self._subflow_sizes()))
 
@@ -210,9 +227,10 @@ class Forwarding:
     def _links_of(self, paths: _Paths) -> Iterator[IntArray]:
         """Yield link[sample, hashed subflow] for each tier."""
         for links in self._links:
-            yield links[paths.in_pods]
-        if self._core is not None:
-            yield from self._core.links_of(paths)
+            yield links.take(paths.in_pods)
+        if self._core is not None and paths.in_core is not None:
+            yield self._core.up_links.take(paths.in_core.up)
+            yield self._core.down_links.take(paths.in_core.down)
 
     def _draw_paths(self, samples: int, first: int) -> Iterator[_Paths]:
         """Yield the paths in batches of samples, from the sample `first` on."""
@@ -231,7 +249,7 @@ class Forwarding:
             uplink = np.broadcast_to(uplink, bits.shape)  # The hops so far may have had no choice.
             in_pods, low_bits = self._downlink.choose(uplink, bits & HOP_MASK)
 
-            in_core = () if self._core is None else self._core.choose(uplink, low_bits)
+            in_core = None if self._core is None else self._core.choose(uplink, low_bits)
             yield _Paths(in_pods, in_core)
 
 
@@ -245,55 +263,61 @@ class _CoreHops:
         self, routes: Routes, first_links: IntArray, target_of_group: IntArray, hops: NextHops
     ) -> None:
         assert routes.fabric.core is not None
-        _, _, links_per_spine, planes = routes.fabric.core.shape
+        *_, planes = routes.fabric.core.shape
+        switches, lanes = routes.fabric.core_switches, routes.fabric.core_lanes
         self._routes = routes
-        self._lanes = routes.fabric.core_lanes
 
         # A spine's links are `planes` apart. Within a pod, they all stay `NO_LINK`.
-        first_up, first_down = first_links[CORE_UP, ..., None], first_links[CORE_DOWN, ..., None]
-        offset = (first_up != NO_LINK) * (planes * np.arange(links_per_spine))
-        up_links = first_up + offset
-        by_switch = (*offset.shape[:-1], routes.fabric.core_switches, self._lanes)
-        down_links = (first_down + offset).reshape(by_switch)
-        self._up_links, self._down_links = up_links.ravel(), down_links.ravel()
+        first_up = np.expand_dims(first_links[CORE_UP], (CORE_SWITCH, CORE_LANE))
+        first_down = np.expand_dims(first_links[CORE_DOWN], (CORE_SWITCH, CORE_LANE))
+        link_of_spine = np.arange(switches * lanes).reshape(switches, lanes)
+        offset = np.where(first_up == NO_LINK, 0, planes * link_of_spine)
+        self.up_links, self.down_links = first_up + offset, first_down + offset
+        """By [group, port, uplink, core switch, lane]."""
 
         # A spine's link leads on if it works, and its core switch has a working link down.
         is_up = routes.rate > 0
-        down_works = is_up[down_links]
-        up_works = is_up[up_links] & down_works.any(axis=-1).repeat(self._lanes, axis=-1)
-        self.works = up_works.any(axis=-1)
+        down_works = is_up[self.down_links]
+        up_works = is_up[self.up_links] & down_works.any(axis=CORE_LANE, keepdims=True)
+        self.works = up_works.any(axis=(CORE_SWITCH, CORE_LANE))
         """By [group, port, uplink]: whether the spine has a way to the target's pod."""
-        self._up = HopChoice(up_works, is_pinned_hop(up_links, target_of_group, hops))
-        self._down = None
-        if self._lanes > 1:
-            self._down = HopChoice(down_works, is_pinned_hop(down_links, target_of_group, hops))
 
-    def choose(self, uplink: IntArray, bits: IntArray) -> tuple[IntArray, IntArray]:
-        """Return `_Paths.in_core` of the partial paths that have chosen their uplink."""
+        # A spine chooses among all its links at once, and a core switch among its lanes.
+        by_link_of_spine = (*self.works.shape, switches * lanes)
+        is_pinned = is_pinned_hop(self.up_links, target_of_group, hops)
+        self._up = HopChoice(
+            up_works.reshape(by_link_of_spine), is_pinned.reshape(by_link_of_spine)
+        )
+        self._down = None
+        if lanes > 1:
+            self._down = HopChoice(
+                down_works, is_pinned_hop(self.down_links, target_of_group, hops)
+            )
+
+    def choose(self, uplink: IntArray, bits: IntArray) -> _CorePaths:
+        """Return the core links of the partial paths that have chosen their uplink."""
         up, bits = self._up.choose(uplink, bits)
         if self._down is None:
-            return up, up
-        down, _ = self._down.choose(up // self._lanes, bits)
-        return up, down
+            return _CorePaths(up, down=up)
+
+        at_core_switch = up // self.up_links.shape[CORE_LANE]  # This drops the last axis.
+        down, _ = self._down.choose(at_core_switch, bits)
+        return _CorePaths(up, down)
 
     def mean_loads(self, uplink_load: FloatArray) -> FloatArray:
         """Return the expected load[link] of the core links."""
         up_load = down_load = self._up.spread(uplink_load)
         if self._down is not None:
-            down_load = self._down.spread(up_load.reshape(-1, self._lanes).sum(axis=1))
+            switch_load = up_load.reshape(self.up_links.shape).sum(axis=CORE_LANE)
+            down_load = self._down.spread(switch_load.ravel())
 
         link_count = len(self._routes.rate)
-        load = sum_by(self._up_links, up_load, link_count)
-        return load + sum_by(self._down_links, down_load, link_count)
+        load = sum_by(self.up_links.ravel(), up_load, link_count)
+        return load + sum_by(self.down_links.ravel(), down_load, link_count)
 
-    def links_of(self, paths: _Paths) -> tuple[IntArray, IntArray]:
-        """Return the link up to the core switch, and the one down from it."""
-        up, down = paths.in_core
-        return self._up_links[up], self._down_links[down]
-
-    def choice(self, paths: _Paths) -> IntArray:
+    def choice(self, paths: _CorePaths) -> IntArray:
         """Return the choice `core` of `Routes`."""
-        up, down = paths.in_core
-        switch = up // self._lanes % self._routes.fabric.core_switches
-        core = self._routes.core_number(switch, up % self._lanes, down % self._lanes)
-        return np.where(self._up_links[up] == NO_LINK, 0, core)
+        *_, switch, up_lane = np.unravel_index(paths.up, self.up_links.shape)
+        *_, down_lane = np.unravel_index(paths.down, self.down_links.shape)
+        core = self._routes.core_number(switch, up_lane, down_lane)
+        return np.where(self.up_links.take(paths.up) == NO_LINK, 0, core)
