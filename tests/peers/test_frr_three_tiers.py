@@ -77,6 +77,22 @@ def test_packets_take_the_planned_links_and_survive_a_failure(cores, tmp_path):
         fabric.wait_for_routes(fabric.ecmp_groups())
 
 
+@pytest.mark.parametrize("setting", ["", "bgp bestpath med missing-as-worst"])
+def test_parallel_core_links_are_followed_however_a_missing_med_ranks(setting, tmp_path):
+    instance, result = solved(TREE | CORES["parallel links"], RING)
+    rows = list(part_rows(instance, result.plan))
+    assert {row.core_lanes[1] for row in rows} == {0, 1}
+
+    with packet_fabric(instance.topology, frr=True) as fabric:
+        if setting:
+            configure(fabric, fabric.switches, "router bgp", setting)
+            assert setting in fabric.vtysh("spine0/core0", "-c", "show running-config")
+        load(fabric, result, rows, tmp_path)
+
+        traced = [fabric.trace(row.source, row.target) for row in rows]
+        assert traced == list(map(planned_links, rows))
+
+
 def test_a_partly_pinned_plan_leaves_the_other_groups_whole(tmp_path):
     failed = [{"pod": 0, "spine": "spine0", "core": 0}]
     workload = RING | {"routes": "per_target_or_ecmp"}

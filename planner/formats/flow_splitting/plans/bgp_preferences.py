@@ -128,9 +128,10 @@ def _called_map(pins: Pins) -> tuple[str, str]:
 
 def _actions(pins: Pins, neighbour: str) -> tuple[str, str]:
     """Return the action on a prefix from its planned neighbour, and from any other."""
-    # FRR calls the MED `metric`, and the lowest one wins.
+    # FRR calls the MED `metric`, and the lowest one wins. The planned link needs one too, since
+    # with `bgp bestpath med missing-as-worst` a route without a MED loses. `+0` would set none.
     if neighbour in pins.among_parallel_links:
-        return "", "set metric +1"
+        return "set metric +1", "set metric +2"
     return "set origin igp", "set origin incomplete"
 
 
@@ -147,8 +148,8 @@ def _prefix_list(name: str, version: int, prefixes: Iterable[Prefix]) -> str:
 
 
 def _entry(name: str, number: int, *clauses: str) -> str:
-    """Return an entry of the route map `name`, without any empty clauses."""
-    return "\n ".join([f"route-map {name} permit {number}", *filter(None, clauses)]) + "\nexit\n"
+    """Return an entry of the route map `name`."""
+    return "\n ".join([f"route-map {name} permit {number}", *clauses]) + "\nexit\n"
 
 
 def _comments(notes: Iterable[str]) -> str:
