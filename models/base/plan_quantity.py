@@ -20,6 +20,8 @@ class Column(NamedTuple):
     """The position of each cell's label in `labels`."""
     aliases: Mapping[str, Sequence[int]] = {}
     """Further names, each with the positions of the labels that it stands for."""
+    fallbacks: Mapping[str, Sequence[int]] = {}
+    """Aliases that count only for a text that matches nothing else."""
 
 
 class Cells(NamedTuple):

@@ -5,6 +5,7 @@ the end, such as `Name`, `Count` and `Share`, give fields of the same kind the s
 """
 
 import functools
+import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Self, get_args
 
@@ -128,13 +129,35 @@ def is_coordinates(node: object) -> bool:
 
 
 NODE_PATTERN = r"^[^\s,;]+( [^\s,;]+)*$"
+_AS_NODE = BeforeValidator(lambda node: node_name(node) if is_coordinates(node) else node)
 NodeName = Annotated[
     str,
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=NODE_PATTERN),
-    BeforeValidator(lambda node: node_name(node) if is_coordinates(node) else node),
+    _AS_NODE,
     AS_TEXT,
 ]
 """The name of a node of a network, which may have single spaces between its words."""
+
+_SELECTION_WORD = r"([^\s,;]|\[[0-9,-]*\])+"
+SELECTION_PATTERN = rf"^{_SELECTION_WORD}( {_SELECTION_WORD})*$"
+NodeSelection = Annotated[
+    str,
+    StringConstraints(strict=True, min_length=1, max_length=2_000, pattern=SELECTION_PATTERN),
+    _AS_NODE,
+    AS_TEXT,
+]
+"""The name of a node, a range such as `leaf[1-4,7]`, or a pattern with `*` and `?`."""
+
+
+def _split_at_commas(value: object) -> object:
+    """Return a text as the list of its items; a comma inside brackets belongs to a range."""
+    if isinstance(value, str):
+        return [item.strip() for item in re.split(r",(?![^\[\]]*\])", value)]
+    return [value] if isinstance(value, int) else value
+
+
+NodeSelections = Annotated[tuple[NodeSelection, ...], ListValidator(_split_at_commas)]
+"""Several of them, as a list or in one text as Slurm writes it: `gpu[01-04],gpu09`."""
 
 Text = Annotated[str, StringConstraints(strict=True, max_length=10_000)]
 """Free text: a description or the source of the figures."""

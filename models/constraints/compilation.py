@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import compress
 
 import numpy as np
 from pydantic_core import PydanticCustomError
@@ -17,7 +16,7 @@ from planner.models.base.plan_quantity import Cells, Column, PlanQuantity
 from planner.models.base.quantities import LARGEST, PERCENT, parse
 from planner.models.constraints.fields import Constraint, Exclusion, Selector, Term, constraints_of
 from planner.models.constraints.rule import INTEGER_DECIMALS, Rule
-from planner.models.constraints.selection import matching_labels
+from planner.models.descriptions.selection import Selection
 from planner.models.topologies.naming import Naming, suggest
 
 MAX_TERMS = 2_000_000
@@ -256,17 +255,16 @@ def _selected_cells(where: Mapping[str, Selector], cells: Cells, place: Place) -
 def _selected_labels(patterns: Sequence[str], name: str, column: Column, place: Place) -> BoolArray:
     """Return which labels match any of the patterns, of which each must match some."""
     is_selected = np.zeros(len(column.labels), dtype=bool)
+    selection = Selection(column.labels, column.aliases, column.fallbacks)
     for pattern in patterns:
         try:
-            matches = matching_labels(pattern, column.labels)
-            for alias in compress(column.aliases, matching_labels(pattern, list(column.aliases))):
-                matches[list(column.aliases[alias])] = True
+            matches = selection.of(pattern)
         except PydanticCustomError as error:
             raise _located(error, place) from None
 
-        if not matches.any():
+        if not matches:
             raise _unknown(name, pattern, [*column.aliases, *column.labels], place)
-        is_selected |= matches
+        is_selected[matches] = True
     return is_selected
 
 

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import Any, Literal, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
+from pydantic_core import PydanticCustomError
 
 from planner.models.base.quantities import LinkRate
 from planner.models.base.record import Count, Index, Name, Record
@@ -100,7 +101,12 @@ class Fabric(Record):
         given = {} if self.lists_hosts else dict(self.model_extra or {})
         if isinstance(planes, dict):
             given["planes.failed_ports"] = planes.get("failed_ports")
-        return [name for name in _IRREGULAR if given.get(name)]
+        names = [name for name in _IRREGULAR if given.get(name)]
+
+        # Failed switches slow the uplinks of the leaves, but not those of the pods.
+        if self.kind == "fat_tree" and given.get("failed_switches"):
+            names.append("failed_switches")
+        return names
 
     @functools.cached_property
     def switches(self) -> "Switches | None":
@@ -112,10 +118,8 @@ class Fabric(Record):
             # The reader of cabled fabrics returns the uplink rate of each leaf that has hosts,
             # failed links or overridden links. Passing no hosts leaves just the irregular leaves.
             uplinks = cabled_leaf_spine(fields | {"hosts": {}}).uplinks
-            return Switches.model_validate(
-                fields | {"leaves": self.leaves, "irregular_uplinks": uplinks}
-            )
-        except ValidationError:
+            return Switches.model_validate(fields | {"irregular_uplinks": uplinks})
+        except (ValidationError, PydanticCustomError):  # The latter is for a malformed range.
             return None
 
     @functools.cached_property
@@ -127,7 +131,7 @@ class Fabric(Record):
             if self.kind == "graph":
                 return cabled_graph(self.model_extra or {}, self.link_rate)
             return cabled_leaf_spine(self._with_spine_groups())
-        except ValidationError:
+        except (ValidationError, PydanticCustomError):  # The latter is for a malformed range.
             return None
 
     def _with_spine_groups(self) -> dict[str, Any]:
@@ -144,7 +148,11 @@ class Fabric(Record):
                 "parallel_links": self.parallel_links,
             }
             spine_groups = [group]
-        return extra | {"spines": self.spines or None, "spine_groups": spine_groups}
+        return extra | {
+            "leaves": self.leaves,
+            "spines": self.spines or None,
+            "spine_groups": spine_groups,
+        }
 
 
 def _count(nodes: int | tuple[str, ...]) -> int:

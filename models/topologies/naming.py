@@ -12,7 +12,7 @@ from pydantic import Discriminator, Field, Tag
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import Issue
-from planner.models.base.record import Count, Index, NodeName
+from planner.models.base.record import Count, Index, NodeName, NodeSelections
 
 _TRIED = 2_000
 """The most names of a group with which a misspelt name is compared."""
@@ -30,6 +30,16 @@ Nodes = Annotated[Annotated[Count, Tag("count")] | _Names, Discriminator(_form)]
 """How many nodes there are (named by a prefix and a number from 0), or the list of their names."""
 AnyNodes = Annotated[Annotated[Index, Tag("count")] | _Names, Discriminator(_form)]
 """`Nodes` whose number may be 0."""
+
+
+def _ranks_form(value: object) -> str:
+    is_host_list = isinstance(value, str) and any(map(str.isalpha, value))
+    return "names" if is_host_list else _form(value)
+
+
+_HostLists = Annotated[NodeSelections, Field(min_length=1), Tag("names")]
+Ranks = Annotated[Annotated[Count, Tag("count")] | _HostLists, Discriminator(_ranks_form)]
+"""How many ranks there are, or the names, ranges and patterns of their hosts."""
 
 
 class Naming(Sequence[str]):

@@ -24,7 +24,7 @@ def write_csv(
     rows: Iterable[Iterable[Any]],
     units: Mapping[str, str] | None = None,
 ) -> list[Path]:
-    """Write a header and rows; return the file written.
+    """Write a header, unless it is empty, and rows; return the file written.
 
     Numbers are exact, booleans are `true` or `false`, and `None` is an empty cell. Texts that a
     spreadsheet would run as formulas are escaped.
@@ -45,7 +45,8 @@ def write_csv(
 
     def fill(file: IO[bytes]) -> None:
         table = csv.writer(codecs.getwriter(encoding="utf-8")(file), lineterminator="\n")
-        table.writerow(map(_cell, names))
+        if names:
+            table.writerow(map(_cell, names))
         table.writerows(map(_cell, row) for row in itertools.chain(first_rows, later_rows))
 
     return write_file(path, fill)

@@ -16,6 +16,7 @@ from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, Selector
 from planner.loading.documents.tree import at, put, remove
+from planner.loading.switch_positions import with_former_names
 from planner.models.base.instance import Instance
 from planner.models.base.sidecar import SidecarReader
 from planner.models.descriptions.tables import reading
@@ -153,7 +154,7 @@ def identifying_data(instance: Instance, sidecars: SidecarReader) -> dict[str, A
     if instance.schema_version == 2 and not get(instance.problem).migrations:
         instance = instance.model_copy(update={"schema_version": 1})
 
-    with_values = instance.expanded_data()
+    with_values = with_former_names(instance.expanded_data())
     if not instance._named_figures():
         return with_values
 

@@ -98,6 +98,7 @@ else:
             latency: _input.Quantity = ...,
             link_overrides: _abc.Sequence[_LinkOverride | _input.Fields] | _input.Array = ...,
             failed_links: _abc.Sequence[_FailedLink | _input.Fields | str] | _input.Array = ...,
+            failed_switches: _abc.Sequence[str | int] | _input.Array | str | int = ...,
             planes: _Planes | _input.Fields | None = ...,
             rails: _Rails | _input.Fields | None = ...,
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
@@ -229,6 +230,7 @@ else:
             latency: _input.Quantity = ...,
             link_overrides: _abc.Sequence[_LinkOverride | _input.Fields] | _input.Array = ...,
             failed_links: _abc.Sequence[_FailedLink | _input.Fields | str] | _input.Array = ...,
+            failed_switches: _abc.Sequence[str | int] | _input.Array | str | int = ...,
             planes: _Planes | _input.Fields | None = ...,
             rails: _Rails | _input.Fields | None = ...,
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
@@ -243,7 +245,7 @@ else:
             core_rate: _input.Quantity,
             core_parallel_links: int = ...,
             failed_core_links: _abc.Sequence[_FailedCoreLink | _input.Fields] | _input.Array = ...,
-            switch_names: _abc.Mapping[_typing.Any, str | int] | _input.Array = ...,
+            real_names: _abc.Mapping[_typing.Any, str | int] | _input.Array = ...,
         ) -> None: ...
 
     class FailedCoreLink(_FailedCoreLink):
@@ -252,9 +254,9 @@ else:
         def __init__(
             self,
             *,
-            pod: int,
+            pod: int | None = ...,
             spine: str | int,
-            core: int,
+            core: int | str,
             plane: int | None = ...,
             links: int | None = ...,
         ) -> None: ...
@@ -277,6 +279,7 @@ else:
             links: _abc.Sequence[_Link | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             arcs: _abc.Sequence[_Arc | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             failed_links: _abc.Sequence[_FailedEdge | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
+            failed_switches: _abc.Sequence[str | int] | _input.Array | str | int = ...,
             hosts: _abc.Sequence[str | int] | _input.Array = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
             scale_up_rate: _input.Quantity | None = ...,

@@ -7,7 +7,7 @@ from ruled_instances import broken, gossip, quantum, rule, sharding, wan
 
 import planner as pl
 from planner.models.constraints import compilation
-from planner.models.constraints.selection import matching_labels
+from planner.models.descriptions.selection import matching_labels
 
 LABELS = ["0", "1", "10", "2", "1-2", "gpu08", "gpu09", "gpu10", "g1", "new york", "a*"]
 

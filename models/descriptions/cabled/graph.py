@@ -6,6 +6,7 @@ switches after failures. A topology calls each port a `host`.
 Only the fields that decide this are read here. The loader validates the fabric as a topology.
 """
 
+import itertools
 import math
 from collections import defaultdict
 from collections.abc import Mapping
@@ -14,8 +15,9 @@ from typing import Any, NamedTuple
 from pydantic import BaseModel, Field
 
 from planner.models.base.quantities import LinkRate
-from planner.models.base.record import Count, Name
+from planner.models.base.record import Count, Name, NodeSelection, NodeSelections
 from planner.models.descriptions.cabled.oversubscription import Cable, Cabled, ports_by_server
+from planner.models.descriptions.switch_names import GraphLinks
 
 
 class _Link(BaseModel, defer_build=True):
@@ -33,9 +35,11 @@ class _Arc(_Link):
     b: Name = Field(alias="to")
 
 
-class _FailedLink(_Link):
+class _FailedLink(BaseModel, defer_build=True):
     """Failed links between two nodes; by default all of them."""
 
+    a: NodeSelection
+    b: NodeSelection
     links: Count | None = None
 
 
@@ -47,6 +51,7 @@ class _Graph(BaseModel, defer_build=True):
     links: tuple[_Link, ...] = ()
     arcs: tuple[_Arc, ...] = ()
     failed_links: tuple[_FailedLink, ...] = ()
+    failed_switches: NodeSelections = ()
 
 
 class _RatedArc(NamedTuple):
@@ -67,8 +72,11 @@ def cabled_graph(fields: Mapping[str, Any], link_rate: float | None) -> Cabled:
 
     # The number of parallel links between two nodes that are still to be removed.
     failures: dict[tuple[str, str], float] = {}
-    for failed in graph.failed_links:
-        failures[failed.a, failed.b] = failures[failed.b, failed.a] = failed.links or math.inf
+    ends = [(link.a, link.b) for link in as_written]
+    joined = GraphLinks(list(dict.fromkeys(itertools.chain(*ends))), ends)
+    entries = [(failed.a, failed.b, failed.links) for failed in graph.failed_links]
+    for (a, b), count in joined.failures(entries, graph.failed_switches).items():
+        failures[a, b] = failures[b, a] = count or math.inf
 
     # Of parallel links the fastest fail first, as in `flow_splitting`.
     cables: dict[str, list[Cable]] = {host: [] for host in graph.hosts}

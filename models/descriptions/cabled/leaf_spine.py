@@ -9,14 +9,21 @@ The records below declare only the fields that decide this, and ignore all other
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pydantic import BaseModel
 
 from planner.models.base.quantities import LinkRate
-from planner.models.base.record import Count, Name
+from planner.models.base.record import (
+    Count,
+    Name,
+    NodeName,
+    NodeSelection,
+    NodeSelections,
+)
 from planner.models.descriptions.cabled.oversubscription import Cable, Cabled, ports_by_server
+from planner.models.descriptions.switch_names import ClosSwitches, merged_failures
 
 
 class SpineGroup(BaseModel, defer_build=True):
@@ -45,8 +52,8 @@ class Rails(BaseModel, defer_build=True):
 class _Override(BaseModel, defer_build=True):
     """Links between one leaf and one spine that differ from the rest."""
 
-    leaf: Name
-    spine: Name
+    leaf: NodeSelection
+    spine: NodeSelection
     up_rate: LinkRate | None = None
     down_rate: LinkRate | None = None
     parallel_links: Count | None = None
@@ -55,8 +62,8 @@ class _Override(BaseModel, defer_build=True):
 class _Failure(BaseModel, defer_build=True):
     """Failed links between a leaf and a spine; by default all of them, in all planes."""
 
-    leaf: Name
-    spine: Name
+    leaf: NodeSelection
+    spine: NodeSelection
     links: Count | None = None
     plane: int | None = None
 
@@ -68,10 +75,15 @@ class _LeafSpine(BaseModel, defer_build=True):
     servers: dict[Name, tuple[Name, ...]] = {}
     nic_rate: LinkRate | None = None
     host_rates: dict[Name, LinkRate] = {}
+    leaves: Count | tuple[Name, ...]
     spines: Count | tuple[Name, ...] | None = None
     spine_groups: tuple[SpineGroup, ...]
     link_overrides: tuple[_Override, ...] = ()
     failed_links: tuple[_Failure, ...] = ()
+    failed_switches: NodeSelections = ()
+    pods: Count = 1
+    cores_per_spine: int = 0
+    real_names: dict[NodeName, NodeName] = {}
     planes: Planes | None = None
     rails: Rails | None = None
 
@@ -94,34 +106,63 @@ def _uplinks(fabric: _LeafSpine) -> dict[str, float]:
     The result has the leaves with hosts, an overridden link or a failed link.
     """
     group_of_spine = [group for group in fabric.spine_groups for _ in range(group.count)]
-    if isinstance(fabric.spines, tuple):
-        spines = list(fabric.spines)
-    else:
-        spines = [f"spine{number}" for number in range(len(group_of_spine))]
+    spines = fabric.spines if isinstance(fabric.spines, tuple) else len(group_of_spine)
+    switches = ClosSwitches(
+        _names(fabric.leaves, "leaf"),
+        _names(spines, "spine"),
+        pods=fabric.pods,
+        cores_per_spine=fabric.cores_per_spine,
+        real_names=fabric.real_names,
+    )
+    leaf_names = switches.leaves.labels
     planes = range(fabric.planes.count if fabric.planes else 1)
-    overrides = {(link.leaf, link.spine): link for link in fabric.link_overrides}
+
+    overrides = {}
+    for link in fabric.link_overrides:
+        for leaf, spine in switches.leaf_links(link.leaf, link.spine):
+            overrides[leaf_names[leaf], spine] = link
 
     # The number of failed links by leaf, spine and plane; infinite stands for all.
-    failed: dict[tuple[str, str, int], float] = defaultdict(float)
-    for failure in fabric.failed_links:
-        failed_planes = planes if failure.plane is None else [failure.plane]
+    failed: dict[tuple[str, int, int], float] = defaultdict(float)
+    for (leaf, spine, failed_plane), count in _failures(fabric, switches).items():
+        failed_planes = planes if failed_plane is None else [failed_plane]
         for plane in failed_planes:
-            failed[failure.leaf, failure.spine, plane] += failure.links or math.inf
+            failed[leaf_names[leaf], spine, plane] += count or math.inf
 
     leaves = {*fabric.hosts, *(leaf for leaf, _ in overrides), *(leaf for leaf, _, _ in failed)}
     uplinks = {}
-    for leaf in leaves:
+    for name in leaves:
         up = down = 0.0
-        for spine, group in zip(spines, group_of_spine, strict=False):
+        for spine, group in enumerate(group_of_spine):
             links = group.parallel_links
             up_rate = down_rate = group.link_rate
-            if override := overrides.get((leaf, spine)):
+            if override := overrides.get((name, spine)):
                 links = override.parallel_links or links
                 up_rate = override.up_rate or up_rate
                 down_rate = override.down_rate or down_rate
 
-            working = sum(max(0.0, links - failed.get((leaf, spine, plane), 0)) for plane in planes)
+            working = sum(max(0.0, links - failed.get((name, spine, plane), 0)) for plane in planes)
             up += working * up_rate
             down += working * down_rate
-        uplinks[leaf] = min(up, down)
+        uplinks[name] = min(up, down)
     return uplinks
+
+
+def _failures(
+    fabric: _LeafSpine, switches: ClosSwitches
+) -> dict[tuple[int, int, int | None], int | None]:
+    """Return the `merged_failures` by leaf, spine and plane."""
+    failures: list[tuple[tuple[int, int, int | None], int | None]] = []
+    for failed in fabric.failed_links:
+        pairs = switches.leaf_links(failed.leaf, failed.spine)
+        failures += [((*pair, failed.plane), failed.links) for pair in pairs]
+    for text in fabric.failed_switches:
+        failures += [((*pair, None), None) for pair in switches.leaf_links_of(text)]
+    return merged_failures(failures)
+
+
+def _names(nodes: int | tuple[str, ...], prefix: str) -> Sequence[str]:
+    """Return the names of nodes that are listed, or only counted."""
+    if isinstance(nodes, tuple):
+        return nodes
+    return [f"{prefix}{number}" for number in range(nodes)]

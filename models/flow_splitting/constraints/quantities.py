@@ -62,7 +62,9 @@ def _link_columns(instance: FlowSplitting, arc: IntArray) -> dict[str, Column]:
     nodes = list(topology.node_names())
 
     # A failed link has no cell, but keeps its label, so that a study of failures stays valid.
-    intact = compile_network(topology.model_copy(update={"failed_links": ()}))
+    intact = compile_network(
+        topology.model_copy(update={"failed_links": (), "failed_switches": ()})
+    )
     links = list(dict.fromkeys([*_arc_names(network, nodes), *_arc_names(intact, nodes)]))
     return {
         "from": Column(nodes, network.tail[arc]),

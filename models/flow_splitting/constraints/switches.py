@@ -1,7 +1,6 @@
 """The switches of a fabric and the links between them, with the labels that constraints use."""
 
 import functools
-import re
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -9,13 +8,12 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.plan_quantity import Column
+from planner.models.descriptions.switch_names import switch_selection
 from planner.models.flow_splitting.network.fabric_names import FabricNames
 from planner.models.flow_splitting.network.routes import CORE_DOWN, LEAF_DOWN, NO_PATH, Routes
 from planner.models.flow_splitting.plans.next_hops import link_tails
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-
-_POSITION = re.compile(r"(spine|core)[0-9]+")
 
 
 class Switches:
@@ -55,8 +53,8 @@ class Switches:
             return [names.link(routes, link).tail for link in links[first].tolist()]
 
         self.names = self.positions = names_in(topology)
-        if getattr(topology, "switch_names", None):
-            self.positions = names_in(topology.model_copy(update={"switch_names": {}}))
+        if getattr(topology, "real_names", None):
+            self.positions = names_in(topology.model_copy(update={"real_names": {}}))
 
     def links_of(self, tier: int) -> slice:
         """Return the links of a tier."""
@@ -65,23 +63,12 @@ class Switches:
     def column(self, switches: IntArray, of_cell: IntArray) -> Column:
         """Return the column of some switches; `of_cell` has positions among them.
 
-        A name without its plane or pod stands for that switch in each. If real names look like
-        places, only they count, so that a range or pattern selects nothing else.
+        A name without its plane or pod stands for that switch in each.
         """
-        pairs = [(self.names[switch], self.positions[switch]) for switch in switches.tolist()]
-        real_names = (name for name, position in pairs if name != position)
-        has_lookalikes = any(_POSITION.fullmatch(name.rpartition("/")[2]) for name in real_names)
-
-        aliases: dict[str, set[int]] = defaultdict(set)
-        for label, (name, position) in enumerate(pairs):
-            forms = [re.sub(r"^plane[0-9]+/", "", name)]
-            if not has_lookalikes:
-                forms += _suffixes(position)
-            for alias in set(forms) - {name}:
-                aliases[alias].add(label)
-
-        labels = [name for name, _ in pairs]
-        return Column(labels, of_cell, {alias: sorted(each) for alias, each in aliases.items()})
+        names = [self.names[switch] for switch in switches.tolist()]
+        positions = [self.positions[switch] for switch in switches.tolist()]
+        selection = switch_selection(names, positions)
+        return Column(names, of_cell, selection.aliases, selection.fallbacks)
 
     @functools.cached_property
     def link_names(self) -> Sequence[str]:
@@ -94,11 +81,3 @@ class Switches:
                 suffix = f" ({lanes[tail, head]})" if lanes[tail, head] > 1 else ""
                 names[link] = f"{self.names[tail]} -> {self.names[head]}{suffix}"
         return [*(names.pop(link) for link in self.working.tolist()), *names.values()]
-
-
-def _suffixes(position: str) -> list[str]:
-    """Return a place such as `pod0/spine3`, and its shorter forms such as `spine3`."""
-    if not _POSITION.fullmatch(position.rpartition("/")[2]):  # A leaf, or a real name.
-        return []
-    parts = position.split("/")
-    return ["/".join(parts[start:]) for start in range(len(parts))]

@@ -189,6 +189,6 @@ def _may_run_per_nic(collective: object, fabric: JobFabric) -> bool:
         return stride < nics_per_server  # Consecutive ranks may then share a server.
 
     ranks = collective.get("ranks")
-    if isinstance(ranks, list | tuple):
+    if isinstance(ranks, list | tuple) and set(fabric.ports).issuperset(map(str, ranks)):
         return share_a_server(ranks, fabric)
-    return nics_per_server > 1  # The ranks are not named, so they may be any of the NICs.
+    return nics_per_server > 1  # The ranks are not named singly, so they may be any of the NICs.

@@ -15,6 +15,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.base.readable import counted
+from planner.models.descriptions.hostlist import natural
+from planner.models.descriptions.selection import Selection
 from planner.models.flow_splitting.input.workload import Collective, Workload
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
@@ -36,14 +38,43 @@ def host_switches(topology: LeafSpine | Graph) -> IntArray:
     return compile_hosts(topology).switch if isinstance(topology, Graph) else host_leaves(topology)
 
 
+def host_selection(topology: LeafSpine | Graph) -> Selection:
+    """Return the hosts, with the name of each server as an alias of its hosts."""
+    names = topology.host_names()
+    by_server: dict[str, list[int]] = {}
+    if topology.hosts:  # Otherwise the hosts are only counted, and have no server in their names.
+        for host, name in enumerate(names):
+            server, _, _ = name.rpartition("/")
+            if server:
+                by_server.setdefault(server, []).append(host)
+
+    for server, ports in topology.servers.items():
+        by_server[server] = [host for host in map(names.find, ports) if host is not None]
+    return Selection(
+        names, {name: hosts for name, hosts in by_server.items() if names.find(name) is None}
+    )
+
+
+def listed_hosts(text: str, selection: Selection) -> list[int]:
+    """Return the hosts of an entry of `ranks`: ranges in their order, and patterns by name."""
+    hosts: list[int] = []
+    for item in selection.items_of(text):
+        selected = selection.aliases.get(item) or selection.of(item)
+        if len(selected) > 1 and item not in selection.aliases:
+            selected = sorted(selected, key=lambda host: natural(selection.labels[host]))
+        hosts += selected
+    return hosts
+
+
 def rank_hosts(collective: Collective, topology: LeafSpine | Graph) -> IntArray:
     """Return host[rank] for the collective's `ranks`, which are names of hosts or a count.
 
     A count takes every `stride`-th host from `offset` on, in the order that `placement` selects.
     """
     if isinstance(collective.ranks, tuple):
-        names = topology.host_names()
-        return np.array([names.find(name) for name in collective.ranks], dtype=np.int64)
+        selection = host_selection(topology)
+        listed = [host for text in collective.ranks for host in listed_hosts(text, selection)]
+        return np.array(listed, dtype=np.int64)
 
     leaf = host_switches(topology)
     hosts = np.arange(len(leaf))

@@ -53,7 +53,7 @@ class FabricNames:
         self.hosts = topology.host_names()
         self.spines = topology.spine_names() or Naming(["no spine"], "")  # Or a placeholder.
         self._pods_per_plane = getattr(topology, "pods", 1)
-        self._real_names: Mapping[str, str] = getattr(topology, "switch_names", {})
+        self._real_names: Mapping[str, str] = getattr(topology, "real_names", {})
         self._leaves_per_plane: int | None = None
         """Set if the planes are unfolded and separate; their leaves then follow each other."""
 

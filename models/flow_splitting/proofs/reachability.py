@@ -21,6 +21,7 @@ from planner.models.flow_splitting.network.traffic import AllPairs, Step, leaf_d
 from planner.models.flow_splitting.proofs.metric import distances
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric, compile_fabric
+from planner.models.topologies.fabrics.exceptions import failure_field
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
@@ -91,7 +92,7 @@ def _pin_reasons(instance: FlowSplitting) -> Iterator[Reason]:
             a, b = next(hop for hop, arcs in pins.hops[flow].items() if not arcs)
             cause = f"its pinned path uses the link `{a}`-`{b}`, which is down"
         else:
-            spine = labels.spines[int(pins.spine[flow])]
+            (spine,) = instance.pin[pins.key[flow]]
             cause = f"it is pinned to `{spine}`, and every path over that spine has a link down"
         yield Reason(
             code="pin-down",
@@ -247,18 +248,20 @@ def _leaf_reasons(
     is_affected = pairs.any(axis=0) | pairs.any(axis=1)
     for leaf in np.flatnonzero(is_isolated & is_affected).tolist():
         message = f"no link of {leaves[leaf]} is up"
-        yield _reason(_describe_leaf(topology, fabric, leaf), message)
+        yield _reason(_describe_leaf(topology, fabric, leaf), message, failure_field(topology))
 
     # Any other pair is reconnected by the target's link to a spine that the source reaches.
     other_pairs = pairs & ~is_isolated[:, None] & ~is_isolated[None, :]
     for source, target in np.argwhere(other_pairs).tolist():
         where = " to ".join(_describe_leaf(topology, fabric, end) for end in (source, target))
         spine = int(np.flatnonzero(fabric.up_bundle_rate[source] > 0)[0])
+        pod = topology.switches.pod_of(target)
+        spine_name = topology.switches.spines.labels[pod * len(spines) + spine]
         message = (
             f"{leaves[source]} and {leaves[target]} have no spine in common; "
-            f"restoring `{leaves[target]}`-`{spines[spine]}` gives them one"
+            f"restoring `{leaves[target]}`-`{spine_name}` gives them one"
         )
-        yield _reason(where, message)
+        yield _reason(where, message, failure_field(topology))
 
 
 def _describe_leaf(topology: LeafSpine, fabric: Fabric, leaf: int) -> str:
@@ -279,7 +282,7 @@ def _node_reasons(
 ) -> Iterator[Reason]:
     """Explain the unreachable pairs[source, target] of a graph, with one reason per source."""
     note = " (hosts do not forward traffic)" if topology.hosts else ""
-    field = "failed_links" if topology.failed_links else "links"
+    field = failure_field(topology) if topology.failed_pairs() else "links"
 
     for source in np.flatnonzero(pairs.any(axis=1)).tolist():
         targets = _format_names(
@@ -289,5 +292,5 @@ def _node_reasons(
         yield _reason(f"{names[source]} to {targets}", message, field)
 
 
-def _reason(where: str, message: str, field: str = "failed_links") -> Reason:
+def _reason(where: str, message: str, field: str) -> Reason:
     return Reason(code="unreachable", constraint=f"topology.{field}", where=where, message=message)

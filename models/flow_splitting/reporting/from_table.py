@@ -164,7 +164,7 @@ def _switches(
     """Return the spine and the core of each path; 0 for a tier that it does not reach."""
     spine = np.zeros(len(table), dtype=np.int64)
     core = np.zeros(len(table), dtype=np.int64)
-    real_names = getattr(instance.topology, "switch_names", {})
+    real_names = getattr(instance.topology, "real_names", {})
     position_of = {name: position for position, name in real_names.items()}
     for row, names in enumerate(_hops(table)):
         in_plane = [_PLANE.sub("", name) for name in names]

@@ -4,6 +4,7 @@ The topology is a leaf-spine fabric, possibly with several independent copies (*
 general graph. An `Issue` is a validation error, and its `loc` is the path of the offending field.
 """
 
+import itertools
 import math
 from collections.abc import Iterator
 from dataclasses import replace
@@ -33,6 +34,37 @@ BUNDLES_NEED_STRIPES = Issue(
 )
 
 
+def _routes_on_graph(graph: Graph) -> Issue:
+    """Return the error for routes per target on a graph."""
+    message = "routes per target need a `leaf_spine` or a `fat_tree`, and this is a `graph`"
+    fix = "Remove `routes`, or describe the fabric as one of these kinds if it is regular."
+    if core := _core_above_several_spines(graph):
+        message += (
+            f". No `fat_tree` holds a core switch such as `{core}`, "
+            "which reaches several spines of a pod"
+        )
+        fix = "Remove `routes`, to plan a path for each flow."
+    return Issue(code="out-of-range", loc=("workload", "routes"), message=message, fix=fix)
+
+
+def _core_above_several_spines(graph: Graph) -> str | None:
+    """Return a switch of the third tier that reaches two spines of one leaf, and a further pod."""
+    neighbours = graph.joined.neighbours
+    hosts = set(graph.hosts)
+    leaves = {leaf for host in hosts for leaf in neighbours[host]} - hosts
+    spines_of_pods = {frozenset(neighbours[leaf].keys() - hosts - leaves) for leaf in leaves}
+    below_cores = hosts.union(leaves, *spines_of_pods)
+
+    for core in graph.node_names():
+        if core in below_cores:
+            continue
+        reached = [spines for spines in spines_of_pods if not spines.isdisjoint(neighbours[core])]
+        joins_pods = any(one.isdisjoint(other) for one, other in itertools.combinations(reached, 2))
+        if joins_pods and any(len(spines.intersection(neighbours[core])) > 1 for spines in reached):
+            return core
+    return None
+
+
 def has_bundles(topology: LeafSpine | Graph) -> bool:
     """Return whether some switches are joined by a bundle of parallel links."""
     if isinstance(topology, FatTree) and topology.core_parallel_links > 1:
@@ -54,9 +86,7 @@ def find_issues(
 
     # Any other value of `routes` asks for one next hop per target, as in a forwarding table.
     if workload.routes != "per_flow" and isinstance(topology, Graph):
-        message = "routes per target need a `leaf_spine` or a `fat_tree`, and this is a `graph`"
-        fix = "Remove `routes`, or describe the fabric as one of these kinds."
-        yield Issue(code="out-of-range", loc=("workload", "routes"), message=message, fix=fix)
+        yield _routes_on_graph(topology)
 
     has_training = workload.training or any(job.training for job in workload.jobs)
     if topology_issues and has_training:

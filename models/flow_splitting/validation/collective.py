@@ -2,14 +2,18 @@
 
 from collections.abc import Iterator, Sequence
 
+from pydantic_core import PydanticCustomError
+
 from planner.models.base.errors import Issue
+from planner.models.descriptions.selection import Selection
 from planner.models.flow_splitting.input.collectives import algorithm_ranks, phases
+from planner.models.flow_splitting.input.ranks import host_selection, listed_hosts
 from planner.models.flow_splitting.input.workload import Collective
 from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.validation.links import Loc
-from planner.models.topologies.naming import Naming, unknown_node
+from planner.models.topologies.fabrics.validation.selections import check_selection
 
 INPUT_ERRORS = {
     "collective-on-graph": (
@@ -132,7 +136,17 @@ def _number_of_ranks(collective: Collective, topology: LeafSpine | Graph) -> int
     """
     if collective.ranks is None:
         return len(range(collective.offset, len(topology.host_names()), collective.stride))
-    return collective.ranks if isinstance(collective.ranks, int) else len(collective.ranks)
+    if isinstance(collective.ranks, int):
+        return collective.ranks
+
+    try:
+        hosts = host_selection(topology)
+        # An unknown name counts as one rank, so that it causes no second error.
+        return sum(
+            len(hosts.of(item)) or 1 for text in collective.ranks for item in hosts.items_of(text)
+        )
+    except PydanticCustomError:  # `_check_rank_names` reports the malformed range.
+        return max(2, len(collective.ranks))
 
 
 def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) -> Iterator[Issue]:
@@ -168,7 +182,7 @@ def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) 
 
     # If the user names the hosts, the fields that would select them must keep their defaults.
     if isinstance(collective.ranks, tuple):
-        yield from _check_rank_names(collective.ranks, hosts, (*loc, "ranks"))
+        yield from _check_rank_names(collective.ranks, host_selection(topology), (*loc, "ranks"))
         for field, default in (("placement", "block"), ("offset", 0), ("stride", 1)):
             if getattr(collective, field) == default:
                 continue
@@ -180,17 +194,26 @@ def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) 
             )
 
 
-def _check_rank_names(names: Sequence[str], hosts: Naming, loc: Loc) -> Iterator[Issue]:
-    """Check that the host named for each rank exists, and is not that of an earlier rank."""
-    first_rank: dict[str, int] = {}
-    for rank, name in enumerate(names):
-        if hosts.find(name) is None:
-            yield unknown_node((*loc, rank), name, "host", hosts)
-        elif name in first_rank:
+def _check_rank_names(texts: Sequence[str], hosts: Selection, loc: Loc) -> Iterator[Issue]:
+    """Check that the hosts of each entry exist, and are not those of an earlier rank."""
+    first_rank: dict[int, int] = {}
+    rank = 0
+    for position, text in enumerate(texts):
+        if issues := list(check_selection(text, hosts, "host", (*loc, position))):
+            yield from issues
+            rank += 1
+            continue
+
+        repeated = []
+        for host in listed_hosts(text, hosts):
+            if first_rank.setdefault(host, rank) != rank:
+                repeated.append(host)
+            rank += 1
+        if repeated:
+            host = repeated[0]
             yield Issue(
                 code="host-repeated",
-                loc=(*loc, rank),
-                message=f"`{name}` is also the host of rank {first_rank[name]}",
+                loc=(*loc, position),
+                message=f"`{hosts.labels[host]}` is also the host of rank {first_rank[host]}",
                 fix="Put each rank on a separate host.",
             )
-        first_rank.setdefault(name, rank)

@@ -16,10 +16,12 @@ import numpy as np
 
 from planner.models.base.errors import Issue, PicklableError
 from planner.models.base.record import ONE_OR_MORE, NodeName
+from planner.models.descriptions.switch_names import ClosSwitches
 from planner.models.flow_splitting.network.traffic import LISTABLE, Flows, Hops, Pins
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.validation.selections import check_selection
 from planner.models.topologies.naming import Naming, suggest, unknown_node
 
 INPUT_ERRORS = {
@@ -63,8 +65,9 @@ def with_pins(view: View, topology: LeafSpine | Graph, via: Mapping[str, Via]) -
     hops: dict[int, Hops] = {}  # On a graph: the path of each pinned flow.
 
     if isinstance(topology, LeafSpine):
-        spines = {key: _spine(topology.spine_names(), key, via[key]) for key in via}
+        spines = {key: _spine(topology, key, via[key]) for key in via}
         key_of = _leaving_their_leaf(flows, key_of, via)
+        _check_pods(topology.switches, flows, key_of, via)
         if view.per_target:  # A switch has only one next hop for each target.
             key_of = _per_target(flows, key_of, spines)
         spine[list(key_of)] = [spines[key] for key in key_of.values()]
@@ -110,16 +113,36 @@ def _matches(flows: Flows, via: Mapping[str, Via]) -> dict[int, str]:
     return dict(sorted((by_pattern | by_name).items()))
 
 
-def _spine(spines: Naming, key: str, nodes: Via) -> int:
-    """Return the index of the single spine that the pin `key` names as its `nodes`."""
-    if len(nodes) != 1:
-        fix = f"Name one of {spines.describe()}."
-        raise pin_error("on a fabric, a flow is pinned to one spine", fix, key)
+def _spine(topology: LeafSpine, key: str, nodes: Via) -> int:
+    """Return the index within its pod of the single spine that the pin `key` names."""
+    switches = topology.switches
+    spines: set[int] = set()
+    if len(nodes) == 1:
+        for issue in check_selection(nodes[0], switches.spines, "spine", ("pin", key)):
+            raise PinError(issue)
+        spines.update(*switches.spines_by_pod(nodes[0]).values())
 
-    spine = spines.find(nodes[0])
-    if spine is None:
-        raise PinError(unknown_node(("pin", key), nodes[0], "spine", spines))
-    return spine
+    if len(spines) != 1:
+        names = (
+            Naming(switches.spines.labels, "spine")
+            if switches.cores.labels
+            else topology.spine_names()
+        )
+        fix = f"Name one of {names.describe()}."
+        raise pin_error("on a fabric, a flow is pinned to one spine", fix, key)
+    return spines.pop()
+
+
+def _check_pods(
+    switches: ClosSwitches, flows: Flows, key_of: dict[int, str], via: Mapping[str, Via]
+) -> None:
+    """Refuse a pin to a spine in whose pod the flow neither starts nor ends."""
+    for flow, key in key_of.items():
+        (spine,) = via[key]
+        ends = (int(flows.source[flow]), int(flows.target[flow]))
+        if switches.spines_by_pod(spine).keys().isdisjoint(map(switches.pod_of, ends)):
+            message = f"`{key}` cannot pass `{spine}`, which is in another pod"
+            raise pin_error(message, "Name a spine above the flow's source or target.", key)
 
 
 def _leaving_their_leaf(

@@ -10,19 +10,20 @@ in every plane. These ports can fail too.
 
 import logging
 from collections.abc import Iterable, Iterator
-from operator import attrgetter
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from planner.models.base.record import Count, Index, Share
+from planner.models.descriptions.switch_names import CoreLink
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.validation import has_bundles
 from planner.models.topologies.fabrics.arrays import Fabric
+from planner.models.topologies.fabrics.exceptions import failed_bundles, failed_core_bundles
 from planner.models.topologies.fabrics.graph import Graph
-from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 from planner.models.topologies.fabrics.leaf_spine_arrays import link_rates
 
 log = logging.getLogger(__name__)
@@ -123,11 +124,11 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
         if rates is fabric.port:
             yield from _nic_ports(links)
         elif rates is fabric.core:
-            yield from _core_links(links, labels, fabric)
+            yield from _core_links(links, topology, fabric)
         elif topology.planes:
-            yield from _leaf_cables_in_planes(links, labels, topology, topology.planes.count)
+            yield from _leaf_cables_in_planes(links, topology, topology.planes.count)
         else:
-            yield from _leaf_cables(links, labels)
+            yield from _leaf_cables(links, topology)
 
 
 def _working_in_tier(routes: Routes, labels: Labels, tier: int) -> _TierLinks:
@@ -145,10 +146,10 @@ def _nic_ports(links: _TierLinks) -> Iterator[_Link]:
         yield _Link((host, leaf), "planes.failed_ports", {"host": host, "plane": plane})
 
 
-def _core_links(links: _TierLinks, labels: Labels, fabric: Fabric) -> Iterator[_Link]:
+def _core_links(links: _TierLinks, topology: LeafSpine, fabric: Fabric) -> Iterator[_Link]:
     """Yield the links from spines to core switches."""
     for ends, (pod, spine, link, plane) in links:
-        entry = {"pod": pod, "spine": labels.spines[spine], "core": link // fabric.core_lanes}
+        entry = _core_entry(topology, CoreLink(pod, spine, link // fabric.core_lanes))
         if fabric.has_separate_planes:
             entry["plane"] = plane
         if fabric.core_lanes > 1:
@@ -156,16 +157,14 @@ def _core_links(links: _TierLinks, labels: Labels, fabric: Fabric) -> Iterator[_
         yield _Link(ends, "failed_core_links", entry)
 
 
-def _leaf_cables(links: _TierLinks, labels: Labels) -> Iterator[_Link]:
+def _leaf_cables(links: _TierLinks, topology: LeafSpine) -> Iterator[_Link]:
     """Yield the cables from leaves to spines; without planes, each of `links` is one cable."""
     for ends, (leaf, spine, _lane) in links:
-        entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine], "links": 1}
+        entry = _leaf_entry(topology, leaf, spine) | {"links": 1}
         yield _Link(ends, "failed_links", entry)
 
 
-def _leaf_cables_in_planes(
-    links: _TierLinks, labels: Labels, topology: LeafSpine, planes: int
-) -> Iterator[_Link]:
+def _leaf_cables_in_planes(links: _TierLinks, topology: LeafSpine, planes: int) -> Iterator[_Link]:
     """Yield the cables from leaves to spines; each of `links` may be a bundle in one plane."""
     has_parallel_cables = has_bundles(topology)
     cable_counts = []  # By plane, the number of working cables as [leaf, spine].
@@ -175,7 +174,7 @@ def _leaf_cables_in_planes(
             cable_counts.append(np.count_nonzero(up_rate, axis=2))
 
     for ends, (leaf, spine, plane) in links:
-        entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine], "plane": plane}
+        entry = _leaf_entry(topology, leaf, spine) | {"plane": plane}
         if has_parallel_cables:
             for _ in range(cable_counts[plane][leaf, spine]):
                 yield _Link(ends, "failed_links", entry | {"links": 1})
@@ -192,7 +191,7 @@ def _switch_cables(graph: Graph) -> Iterator[_Link]:
 
     # `_add_failure` would take (a, b) and (b, a) for different places. So each pair of switches is
     # always named in one order: that of its existing failure, or else that of its first link.
-    ordered = {frozenset((edge.a, edge.b)): (edge.a, edge.b) for edge in graph.failed_links}
+    ordered = {frozenset((edge.a, edge.b)): (edge.a, edge.b) for edge in graph.failed_pairs()}
     for index in graph.working_links():
         link = graph.links[index]
         if link.a not in hosts and link.b not in hosts:
@@ -206,14 +205,38 @@ def _failure_overrides(instance: FlowSplitting, links: Iterable[_Link]) -> dict[
     for link in links:
         if link.field not in failures_by_field:
             failures_by_field[link.field] = {}
-            for failure in attrgetter(link.field)(instance.topology):
-                _add_failure(failures_by_field[link.field], failure.model_dump(exclude_none=True))
+            for failure in _own_failures(instance.topology, link.field):
+                given = {name: value for name, value in failure.items() if value is not None}
+                _add_failure(failures_by_field[link.field], given)
         _add_failure(failures_by_field[link.field], link.entry)
 
     return {
         f"topology.{field}": list(failures.values())
         for field, failures in failures_by_field.items()
     }
+
+
+def _own_failures(topology: LeafSpine | Graph, field: str) -> Iterator[dict[str, Any]]:
+    """Yield the entries of a list of failures, one for each link and spelled as new ones are."""
+    if isinstance(topology, Graph):
+        yield from (pair.model_dump() for pair in topology.failed_pairs(of_switches=False))
+    elif field == "failed_links":
+        for (leaf, spine, plane), count in failed_bundles(topology, of_switches=False).items():
+            yield _leaf_entry(topology, leaf, spine) | {"links": count, "plane": plane}
+    elif field == "failed_core_links" and isinstance(topology, FatTree):
+        for (link, plane), count in failed_core_bundles(topology, of_switches=False).items():
+            yield _core_entry(topology, link) | {"plane": plane, "links": count}
+    elif topology.planes:
+        yield from (port.model_dump() for port in topology.planes.failed_ports)
+
+
+def _leaf_entry(topology: LeafSpine, leaf: int, spine: int) -> dict[str, Any]:
+    switches = topology.switches
+    return {"leaf": switches.leaves.labels[leaf], "spine": switches.spine_text(spine)}
+
+
+def _core_entry(topology: LeafSpine, link: CoreLink) -> dict[str, Any]:
+    return {"pod": link.pod, "spine": topology.switches.spine_text(link.spine), "core": link.core}
 
 
 def _add_failure(failures: _Failures, entry: dict[str, Any]) -> None:

@@ -17,7 +17,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.grouping import rank_by
 from planner.models.topologies.fabrics.arrays import compile_fabric
 from planner.models.topologies.fabrics.graph import Graph
-from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.servers import host_names, job_ports, server_ports
 from planner.models.topologies.naming import Naming
 from planner.models.topologies.training_traffic import TrainingTraffic
@@ -86,11 +86,7 @@ def switch_names(topology: LeafSpine | Graph) -> Naming:
         hosts = set(topology.hosts)
         return Naming([node for node in topology.node_names() if node not in hosts], "switch")
 
-    if not isinstance(topology, FatTree):
-        return Naming([*topology.leaf_names(), *topology.spine_names()], "switch")
-
-    upper = [topology.switch_names.get(place, place) for place in topology.upper_positions()]
-    return Naming([*topology.leaf_names(), *upper], "switch")
+    return Naming([*topology.leaf_names(), *topology.switches.above_leaves.labels], "switch")
 
 
 def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:

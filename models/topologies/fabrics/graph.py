@@ -5,14 +5,23 @@ such as a GPU cluster, these nodes are the ports of the servers' NICs, and the o
 Ports at the same position in different servers form a rail.
 """
 
+import functools
 from collections.abc import Mapping
 from typing import Literal
 
 from pydantic import Field
 
 from planner.models.base.quantities import Duration, LinkRate
-from planner.models.base.record import Count, Name, NodeName, Record
+from planner.models.base.record import (
+    Count,
+    Name,
+    NodeName,
+    NodeSelection,
+    NodeSelections,
+    Record,
+)
 from planner.models.descriptions.hostlist import Hosts
+from planner.models.descriptions.switch_names import GraphLinks
 from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.fabrics.leaf_spine import Rails
 from planner.models.topologies.naming import Naming, Nodes
@@ -47,10 +56,10 @@ class Arc(Record):
 class FailedEdge(Record):
     """Every link and arc between two nodes is down, in both directions; one entry per pair."""
 
-    a: NodeName
-    """Node at one end."""
-    b: NodeName
-    """Node at the other end."""
+    a: NodeSelection
+    """Node at one end, or several: `"leaf[1-4]"`, `"leaf*"`."""
+    b: NodeSelection
+    """Node at the other end, or several."""
     links: Count | None = None
     """Only this many of the parallel links are down: the fastest first, and of equally fast ones
     the last."""
@@ -71,6 +80,8 @@ class Graph(Record):
     """One-way connections."""
     failed_links: tuple[FailedEdge, ...] = ()
     """Connections that are down."""
+    failed_switches: NodeSelections = ()
+    """Nodes whose connections are all down."""
     hosts: tuple[NodeName, ...] = ()
     """The nodes that are NIC ports. They never forward traffic, and collectives run on them."""
     servers: Mapping[Name, tuple[NodeName, ...]] = {}
@@ -97,6 +108,23 @@ class Graph(Record):
         """Return the names of the hosts."""
         return Naming(self.hosts, "host")
 
+    @functools.cached_property
+    def joined(self) -> GraphLinks:
+        """The pairs of nodes that are joined, as the failures select them."""
+        ends = [(link.a, link.b) for link in self.links]
+        ends += [(arc.source, arc.target) for arc in self.arcs]
+        return GraphLinks(self.node_names(), ends)
+
+    def failed_pairs(self, *, of_switches: bool = True) -> list[FailedEdge]:
+        """Return one entry for each pair of `failed_links`, and by default of `failed_switches`."""
+        switches = self.failed_switches if of_switches else ()
+        if not self.failed_links and not switches:
+            return []
+
+        entries = [(edge.a, edge.b, edge.links) for edge in self.failed_links]
+        failures = self.joined.failures(entries, switches)
+        return [FailedEdge(a=a, b=b, links=count) for (a, b), count in failures.items()]
+
     def working_links(self) -> list[int]:
         """Return the positions in `links` of those that are not down."""
         parallel: dict[frozenset[str], list[int]] = {}  # The positions, by unordered pair of nodes.
@@ -107,7 +135,7 @@ class Graph(Record):
             return self.links[index].rate or self.link_rate or 0.0
 
         down: set[int] = set()
-        for failed in self.failed_links:
+        for failed in self.failed_pairs():
             bundle = parallel.get(frozenset((failed.a, failed.b)), [])
             # Of equally fast links, the last listed fails first, as the stable sort is reversed.
             fastest_first = sorted(bundle, key=rate_of)[::-1]
@@ -118,5 +146,5 @@ class Graph(Record):
     def working_arcs(self) -> list[int]:
         """Return the positions in `arcs` of those that are not down."""
         # A failure with a count of `links` concerns only two-way links, and leaves the arcs alone.
-        down = {frozenset((edge.a, edge.b)) for edge in self.failed_links if edge.links is None}
+        down = {frozenset((edge.a, edge.b)) for edge in self.failed_pairs() if edge.links is None}
         return [at for at, arc in enumerate(self.arcs) if {arc.source, arc.target} not in down]

@@ -5,15 +5,25 @@ ports. On *rails*, the k-th NICs of several servers share a leaf. With *planes*,
 divided among several copies of its leaf. The docstrings of the fields become the user's reference.
 """
 
+import functools
 import math
 from collections.abc import Mapping
 from typing import Annotated, Literal
 
-from pydantic import BeforeValidator
+from pydantic import BeforeValidator, Discriminator, Tag
 
 from planner.models.base.quantities import Duration, LinkRate
-from planner.models.base.record import Count, Index, Name, NodeName, Record
+from planner.models.base.record import (
+    Count,
+    Index,
+    Name,
+    NodeName,
+    NodeSelection,
+    NodeSelections,
+    Record,
+)
 from planner.models.descriptions.hostlist import Hosts
+from planner.models.descriptions.switch_names import ClosSwitches
 from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.naming import AnyNodes, Naming, Nodes
 
@@ -32,10 +42,10 @@ class SpineGroup(Record):
 class LinkOverride(Record):
     """A leaf-spine link that differs from the rest of the fabric; one entry per leaf and spine."""
 
-    leaf: NodeName
-    """Leaf at one end."""
-    spine: NodeName
-    """Spine at the other end."""
+    leaf: NodeSelection
+    """Leaf at one end, or several."""
+    spine: NodeSelection
+    """Spine at the other end, or several."""
     up_rate: LinkRate | None = None
     """Rate of one link from the leaf to the spine; unchanged if not given."""
     down_rate: LinkRate | None = None
@@ -50,10 +60,10 @@ class FailedLink(Record):
     Failures apply after `link_overrides`.
     """
 
-    leaf: NodeName
-    """Leaf at one end."""
-    spine: NodeName
-    """Spine at the other end."""
+    leaf: NodeSelection
+    """Leaf at one end, or several."""
+    spine: NodeSelection
+    """Spine at the other end, or several."""
     links: Count | None = None
     """How many of the parallel links are down, the last ones first; all of them if not given."""
     plane: Index | None = None
@@ -72,7 +82,7 @@ def named_ends(link: object) -> object:
 
 
 _OR_PAIR = BeforeValidator(
-    named_ends, json_schema_input_type=FailedLink | tuple[NodeName, NodeName]
+    named_ends, json_schema_input_type=FailedLink | tuple[NodeSelection, NodeSelection]
 )
 
 
@@ -156,7 +166,10 @@ class LeafSpine(Record):
     link_overrides: tuple[LinkOverride, ...] = ()
     """Links that differ from the rest."""
     failed_links: tuple[Annotated[FailedLink, _OR_PAIR], ...] = ()
-    """Links that are down, as `[leaf2, spine0]` or `{leaf: leaf2, spine: spine0}`."""
+    """Links that are down, as `[leaf2, spine0]` or `{leaf: leaf2, spine: spine0}`. A name may be a
+    range or pattern in quotes: `"leaf[1-4]"`, `"leaf*"`."""
+    failed_switches: NodeSelections = ()
+    """Spines and core switches that are down, in every plane."""
     planes: Planes | None = None
     """Multi-plane and dual-port fabrics; needs `nic_rate`."""
     rails: Rails | None = None
@@ -177,7 +190,7 @@ class LeafSpine(Record):
     protocol: Literal["ib", "roce"] | None = None
     """InfiniBand or Ethernet, if known. It changes no plan, only the advice and the exports."""
     interfaces: Mapping[NodeName, Mapping[NodeName, tuple[Name, ...]]] = {}
-    """For each switch, its interfaces towards each neighbouring switch, one per parallel link:
+    """For each switch or server, its interfaces towards each neighbouring switch, one per link:
     `leaf0: {spine0: [swp31]}`. Only exports use them."""
 
     def leaf_names(self) -> Naming:
@@ -189,6 +202,11 @@ class LeafSpine(Record):
         if self.spine_groups:
             return Naming(sum(group.count for group in self.spine_groups), "spine")
         return Naming(self.spines or 0, "spine")
+
+    @functools.cached_property
+    def switches(self) -> ClosSwitches:
+        """The switches, as the fields select them."""
+        return ClosSwitches(self.leaf_names(), self.spine_names())
 
     @property
     def widest_bundle(self) -> int:
@@ -234,12 +252,15 @@ class LeafSpine(Record):
 class FailedCoreLink(Record):
     """A link between a spine of a pod and one of its core switches is down, in both directions."""
 
-    pod: Index
-    """The pod, from 0."""
-    spine: NodeName
-    """The spine of that pod."""
-    core: Index
-    """Which of the core switches of that spine, from 0."""
+    pod: Index | None = None
+    """The pod, from 0; needed only if `spine` stands for a spine of each pod."""
+    spine: NodeSelection
+    """The spine, or several."""
+    core: Annotated[
+        Annotated[Index, Tag("number")] | Annotated[NodeSelection, Tag("name")],
+        Discriminator(lambda core: "name" if isinstance(core, str) else "number"),
+    ]
+    """The core switch by name, or its number among those of that spine, from 0."""
     plane: Index | None = None
     """With `planes` that are not joined: the plane, from 0; every plane if not given."""
     links: Count | None = None
@@ -266,14 +287,18 @@ class FatTree(LeafSpine):
     """Links between a spine and each of its core switches."""
     failed_core_links: tuple[FailedCoreLink, ...] = ()
     """Links to the core that are down."""
-    switch_names: Mapping[NodeName, NodeName] = {}
+    real_names: Mapping[NodeName, NodeName] = {}
     """Real names of spines and core switches, by position: `pod0/spine1: agg-a2` or
-    `spine1/core0: core-3`. Answers, exports, `interfaces` and `forwarding` use these names.
-    Failures and overrides name a spine by its position in the pod."""
+    `spine1/core0: core-3`. Every field, answer and export uses them. Failures, overrides and pins
+    also take a position, or the bare `spine1` if no switch has that name."""
 
-    def upper_positions(self) -> list[str]:
-        """Return the positions of the spines, pod by pod, and then of the core switches."""
-        spines = list(self.spine_names())
-        in_pods = [f"pod{pod}/{spine}" for pod in range(self.pods) for spine in spines]
-        cores = [f"{spine}/core{core}" for spine in spines for core in range(self.cores_per_spine)]
-        return in_pods + cores
+    @functools.cached_property
+    def switches(self) -> ClosSwitches:
+        """The switches, as the fields select them."""
+        return ClosSwitches(
+            self.leaf_names(),
+            self.spine_names(),
+            pods=self.pods,
+            cores_per_spine=self.cores_per_spine,
+            real_names=self.real_names,
+        )

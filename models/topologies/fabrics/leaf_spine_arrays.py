@@ -11,6 +11,11 @@ the fabric to which the ports of a multi-port NIC connect.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.topologies.fabrics.exceptions import (
+    failed_bundles,
+    failed_core_bundles,
+    link_overrides,
+)
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
 
@@ -19,14 +24,11 @@ def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
 
     If k of the lanes between a leaf and a spine have failed, they are the last k.
     """
-    leaves = topology.leaf_names()
-    spines = topology.spine_names()
     link_count = installed_links(topology)
     up_rate = np.broadcast_to(_regular_rates(topology), link_count.shape).copy()
     down_rate = up_rate.copy()
 
-    for link in topology.link_overrides:
-        pair = leaves.position(link.leaf), spines.position(link.spine)
+    for pair, link in link_overrides(topology).items():
         if link.up_rate is not None:
             up_rate[pair] = link.up_rate
         if link.down_rate is not None:
@@ -34,11 +36,11 @@ def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
 
     # The number of lanes is fixed before the failures, so that these do not change the shape.
     lanes = int(link_count.max(initial=1))
-    for failed in topology.failed_links:
+    for failed, count in failed_bundles(topology).items():
         # A failure without a `plane` is in all planes, and one without `links` takes all lanes.
         if failed.plane in (None, plane):
-            pair = leaves.position(failed.leaf), spines.position(failed.spine)
-            link_count[pair] = max(0, link_count[pair] - (failed.links or lanes))
+            pair = failed.leaf, failed.spine
+            link_count[pair] = max(0, link_count[pair] - (count or lanes))
 
     is_present = np.arange(lanes) < link_count[:, :, None]  # By [leaf, spine, lane].
     return np.where(is_present, np.stack([up_rate, down_rate])[..., None], 0.0)
@@ -58,9 +60,8 @@ def installed_links(topology: LeafSpine) -> IntArray:
     elif len(spines):
         link_count[:] = topology.parallel_links
 
-    for link in topology.link_overrides:
+    for pair, link in link_overrides(topology).items():
         if link.parallel_links is not None:
-            pair = leaves.position(link.leaf), spines.position(link.spine)
             link_count[pair] = link.parallel_links
     return link_count
 
@@ -93,9 +94,9 @@ def core_rates(topology: LeafSpine, planes: int) -> FloatArray | None:
     spines = topology.spine_names()
     lanes = topology.core_parallel_links
     link_count = np.full((topology.pods, len(spines), topology.cores_per_spine, planes), lanes)
-    for link in topology.failed_core_links:
-        plane = slice(None) if link.plane is None else link.plane
-        link_count[link.pod, spines.position(link.spine), link.core, plane] -= link.links or lanes
+    for failed, count in failed_core_bundles(topology).items():
+        plane = slice(None) if failed.plane is None else failed.plane
+        link_count[*failed.link, plane] -= count or lanes
 
     # By [pod, spine, core, lane, plane].
     is_present = np.arange(lanes)[:, None] < link_count[:, :, :, None]

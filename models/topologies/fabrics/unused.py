@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from planner.models.topologies.fabrics.exceptions import link_overrides
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine, LinkOverride
 
@@ -52,11 +53,11 @@ def link_groups(fabric: LeafSpine) -> Iterator[LinkGroup]:
         for index, group in enumerate(fabric.spine_groups)
     ]
 
+    overrides = link_overrides(fabric)
     first = 0
     for path, rate, count in groups or [("topology", fabric.link_rate or 0.0, len(spines))]:
         members = range(first, first + count)
         first += count
-        links = [link for link in fabric.link_overrides if spines.position(link.spine) in members]
-        # Validation allows only one override for each leaf and spine.
+        links = [link for (_, spine), link in overrides.items() if spine in members]
         is_complete = len(links) == leaf_count * count
         yield LinkGroup(path, rate, links if is_complete else [])

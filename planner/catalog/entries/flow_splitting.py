@@ -26,7 +26,7 @@ PROBLEM = Problem(
     array_form="planner.models.flow_splitting.array_form:SpineShares",
     formulations={"linear": "planner.solvers.flow_splitting.formulation.builder:LINEAR"},
     instances="instances/flow_splitting",
-    failure_fields=("failed_links", "failed_core_links", "failed_ports"),
+    failure_fields=("failed_links", "failed_core_links", "failed_switches", "failed_ports"),
     # `frr-policy` always needs the site's addresses.
     main_exports={"frr-policy": "routes.txt", "nccl-env": "nccl.sh", "plan-csv": "paths.csv"},
     shortfalls={"link-overloaded": "overloads a link"},

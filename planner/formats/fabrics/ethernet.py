@@ -1,13 +1,15 @@
 """Imports a list of Ethernet cables as a RoCE fabric, and tells its switches from its servers.
 
 A cable list names the devices and ports at both ends, but seldom their roles. Unless the option
-`switches` lists the switches, they are guessed from the devices' names and cabling.
+`switches` lists the switches, they are guessed from the devices' names and cabling, and
+`roles.py` checks the guess against the fabric that it gives.
 
 A cable is a `Link` with the ends `near` and `far`, and its `speed` as a text. Each `End` is a port
 of a device. A `Finding` is a title and a list of items for the import's report.
 """
 
 import re
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from fractions import Fraction
@@ -16,6 +18,7 @@ from planner.formats.fabrics.importer import FABRIC_OPTIONS, fabric_data
 from planner.formats.fabrics.inventory import UNNAMED_PORT, clean_name, matching
 from planner.formats.fabrics.links import End, Link
 from planner.formats.fabrics.report import Finding
+from planner.formats.fabrics.roles import SWITCH_NAME, as_patterns, best_readings
 from planner.formats.fabrics.side_networks import MANAGEMENT_NAME
 from planner.formats.fabrics.units import rate_text
 from planner.formats.options import Options
@@ -33,10 +36,6 @@ ETHERNET_OPTIONS = {
 SERVER_PORTS = 8
 """Most cables to a single neighbour with which a device is still guessed to be a server."""
 
-_SWITCH_NAME = re.compile(
-    r"leaf|spine|switch|core|(?<![a-z])(sw|tor|aggr?|t[0-2])(?![a-z])", re.IGNORECASE
-)
-"""Matches names such as `leaf01`, `rack3-sw` and `t1-04`, but not the `tor` in `storage`."""
 _SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d|e\d+-\d|(et|xe|ge)-\d")
 """Port names that only switches use, such as `swp1`, `Ethernet1/1` and `et-0/0/1`."""
 _SURE_SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d+/\d|(et|xe|ge)-\d")
@@ -70,10 +69,14 @@ def data_at_one_rate(
     speed = rate_text(bits_per_second)
     rated_cables = [link._replace(speed=speed) for link in cables]
 
-    # A role that the file states overrides the one that the port names suggest.
-    roles = {end.device: True for end in _ends(cables) if _SWITCH_PORT.match(end.port)}
-    roles |= {clean_name(device): role for device, role in is_switch.items()}
-    return ethernet_data(file, rated_cables, options, {speed: bits_per_second}, is_switch=roles)
+    return ethernet_data(
+        file,
+        rated_cables,
+        options,
+        {speed: bits_per_second},
+        is_switch={clean_name(device): role for device, role in is_switch.items()},
+        likely_switches={end.device for end in _ends(cables) if _SWITCH_PORT.match(end.port)},
+    )
 
 
 def ethernet_data(
@@ -83,6 +86,7 @@ def ethernet_data(
     rates: Mapping[str, Fraction],
     *doubts: Finding,
     is_switch: Mapping[str, bool] = {},
+    likely_switches: Collection[str] = (),
 ) -> InstanceData:
     """Return the cluster description or instance of an Ethernet fabric.
 
@@ -94,6 +98,8 @@ def ethernet_data(
         What the reader of the file has found, for the import's report.
     is_switch
         The roles of the devices for which they are known.
+    likely_switches
+        The devices that are first guessed to be switches, unless their role is known.
     """
     devices = {end.device for end in _ends(cables)}
     similar_names = list(lookalike_notes(sorted(devices), "devices"))
@@ -102,7 +108,7 @@ def ethernet_data(
     if "switches" in options:
         switches = matching(options, "switches", devices)
     else:
-        switches = _guess_switches(_without_excluded_devices(cables, options), is_switch)
+        switches = _find_switches(cables, options, is_switch, likely_switches)
         title = "Devices taken as switches, which the option `switches` corrects"
         findings.append(Finding(title, sorted(switches, key=natural)))
 
@@ -121,12 +127,32 @@ def _ends(cables: Collection[Link]) -> list[End]:
     return [end for link in cables for end in (link.near, link.far)]
 
 
-def _without_excluded_devices(cables: Sequence[Link], options: Options) -> list[Link]:
-    """Return the cables that touch no device named by the option `exclude`."""
-    # The option may name ports too, and a pattern that matches nothing is an error.
+def _find_switches(
+    cables: Sequence[Link],
+    options: Options,
+    is_switch: Mapping[str, bool],
+    likely_switches: Collection[str],
+) -> set[str]:
+    """Return the switches; raises `InputError` if several readings are better than the guess."""
+    # The option `exclude` names devices or ports, and a pattern that matches nothing is an error.
     names = {name for end in _ends(cables) for name in (end.device, end.description)}
     excluded = matching(options, "exclude", names)
-    return [link for link in cables if excluded.isdisjoint((link.near.device, link.far.device))]
+    cables = [link for link in cables if excluded.isdisjoint((link.near.device, link.far.device))]
+    guess = _guess_switches(cables, dict.fromkeys(likely_switches, True) | dict(is_switch))
+
+    imported = [
+        link
+        for link in cables
+        if excluded.isdisjoint((link.near.description, link.far.description))
+    ]
+    readings = best_readings(imported, guess, is_switch)
+    if len(readings) == 1:
+        return set(readings[0])
+
+    devices = {end.device for end in _ends(cables)}
+    values = [f"`switches={shlex.quote(as_patterns(each, devices))}`" for each in readings]
+    message = "names and cables do not show which devices are switches"
+    raise options.refuse("switches", message, f"Add the option {' or '.join(values)}.")
 
 
 def _devices_with_switch_ports(cables: Collection[Link]) -> set[str]:
@@ -150,7 +176,7 @@ def _guess_switches(cables: Collection[Link], is_switch: Mapping[str, bool]) -> 
     has_switch_ports = _devices_with_switch_ports(cables)
     named_switches = set()
     for device, peers in cables_by_peer.items():
-        looks_like_switch = _SWITCH_NAME.search(device) is not None
+        looks_like_switch = SWITCH_NAME.search(device) is not None
         looks_like_switch |= device in has_switch_ports and len(peers) > 1
         if is_switch.get(device, looks_like_switch):
             named_switches.add(device)

@@ -6,7 +6,7 @@ switches, one of each pod, have the same *position*. Missing cables become faile
 """
 
 import itertools
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -70,16 +70,16 @@ def recognise_fat_tree(wiring: Wiring) -> Shape | None:
         host_rates=host_rates,
         bundles={(a, first_pod[b]): bundle for (a, b), bundle in bundles.items() if a in leaves},
     )
-    positions = {spine: f"spine{position}" for position, spine in enumerate(tiers.spines)}
-    shape = leaf_spine_shape(wiring, tiers, dict(enumerate(wiring.names)) | positions)
+    shape = leaf_spine_shape(wiring, tiers, dict(enumerate(wiring.names)))
 
     fields: dict[str, object] = {
         "kind": "fat_tree",
         "pods": len(tree.leaves),
         "spines": len(tree.spines),
     }
-    fields |= _core_fields(tree, bundles)
-    fields["switch_names"] = _switch_names(tree, wiring)
+    fields |= _with_own_spines(shape.topology, tree, wiring)
+    fields |= _core_fields(tree, bundles, wiring.names)
+    fields["real_names"] = _real_names(tree, wiring)
     topology = {**shape.topology, **fields}
     _check_path_count(topology)
     return replace(shape, topology=topology)
@@ -146,7 +146,21 @@ def _check_paths(tree: _Tree, bundles: Bundles, with_hosts: set[int]) -> None:
         raise NotFatTree("some leaves have no spine and no core switch in common")
 
 
-def _core_fields(tree: _Tree, bundles: Bundles) -> dict[str, object]:
+def _with_own_spines(topology: Mapping[str, Any], tree: _Tree, wiring: Wiring) -> dict[str, object]:
+    """Return the lists of irregular links, with each leaf's own spine for that of the first pod."""
+    names = wiring.names
+    pod_of = {names[leaf]: pod for pod, leaves in enumerate(tree.leaves) for leaf in leaves}
+    in_each_pod = {names[spines[0]]: spines for spines in tree.spines}
+
+    def with_own_spine(entry: dict[str, str]) -> dict[str, str]:
+        spine = in_each_pod[entry["spine"]][pod_of[entry["leaf"]]]
+        return entry | {"spine": names[spine]}
+
+    fields = [field for field in ("link_overrides", "failed_links") if field in topology]
+    return {field: list(map(with_own_spine, topology[field])) for field in fields}
+
+
+def _core_fields(tree: _Tree, bundles: Bundles, names: Sequence[str]) -> dict[str, object]:
     """Return the fields of the core; raises `NotFatTree` if its cables differ by more than gaps."""
     by_place = {}  # The bundle or `None`, by pod, position and core switch.
     for position, (spines, cores) in enumerate(zip(tree.spines, tree.cores, strict=True)):
@@ -162,7 +176,11 @@ def _core_fields(tree: _Tree, bundles: Bundles) -> dict[str, object]:
 
     failed = []
     for (pod, position, core), bundle in sorted(by_place.items()):
-        entry = {"pod": pod, "spine": f"spine{position}", "core": core}
+        spine = tree.spines[position][pod]
+        entry: dict[str, object] = {
+            "spine": names[spine],
+            "core": names[tree.cores[position][core]],
+        }
         if bundle is None:
             failed.append(entry)
         elif bundle.links < lanes:
@@ -177,7 +195,7 @@ def _core_fields(tree: _Tree, bundles: Bundles) -> dict[str, object]:
     return fields
 
 
-def _switch_names(tree: _Tree, wiring: Wiring) -> dict[str, str]:
+def _real_names(tree: _Tree, wiring: Wiring) -> dict[str, str]:
     names = {}
     for pod in range(len(tree.leaves)):
         for position, spines in enumerate(tree.spines):

@@ -27,7 +27,7 @@ from planner.models.topologies.fabrics.servers import usual_ports
 
 MOST_POOLS = 16
 
-_SERVICE_NAME = re.compile(
+SERVICE_NAME = re.compile(
     r"stor|login|master|frontend|admin|mgmt|ufm|weka|gpfs|lustre|beegfs|ceph"
     r"|(?<![a-z])(oss|mds|nfs|nsd|ddn|vast|head|gw)(?![a-z])",
     re.IGNORECASE,
@@ -74,7 +74,7 @@ def _guess_gpu_nodes(fabric: Inventory) -> list[str]:
     # and 10 servers of 1 port, it is 8.
     usual = usual_ports(servers)
     well_connected = [name for name, ports in servers.items() if len(ports) > usual / 2]
-    without_services = [name for name in well_connected if not _SERVICE_NAME.search(name)]
+    without_services = [name for name in well_connected if not SERVICE_NAME.search(name)]
 
     # If most names look like services, they mislead: the GPU nodes are called `storm01`, say.
     if len(without_services) < len(well_connected) / 2:
@@ -89,7 +89,7 @@ def refuse_ambiguous_ports(fabric: Inventory, options: Options) -> None:
 
     named = fabric.named_servers()
     with_several_ports = [name for name, ports in named.items() if len(ports) > 1]
-    services = [name for name in named if _SERVICE_NAME.search(name)]
+    services = [name for name in named if SERVICE_NAME.search(name)]
     if with_several_ports:
         server = with_several_ports[0]
         evidence = f"{quote(server)} has {len(named[server])} ports"

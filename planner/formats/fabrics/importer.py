@@ -183,7 +183,7 @@ def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> lis
 
 
 def _protocol_fields(fabric: Inventory, shape: Shape, protocol: str) -> dict[str, object]:
-    """Return `protocol` for InfiniBand, and the switch ports' names for an Ethernet Clos fabric."""
+    """Return `protocol` for InfiniBand, and the ports' names for an Ethernet Clos fabric."""
     if protocol == "ib":
         return {"protocol": protocol}
     if shape.topology["kind"] != "graph" and (interfaces := fabric.interfaces()):

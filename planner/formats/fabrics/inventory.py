@@ -67,7 +67,7 @@ class Inventory:
         return {name: [ports[host].switch for host in hosts] for name, hosts in servers.items()}
 
     def interfaces(self) -> dict[str, dict[str, list[str]]]:
-        """Return the topology's field `interfaces`: the ports of each switch, by peer switch.
+        """Return the topology's field `interfaces`: the ports of each device, by peer switch.
 
         The k-th port of A towards B and the k-th port of B towards A are the ends of one cable.
         """
@@ -77,13 +77,20 @@ class Inventory:
                 ports_by_pair[cable.a, cable.b].append(link.near.port)
                 ports_by_pair[cable.b, cable.a].append(link.far.port)
 
-        names = self.wiring.names
+        # A server's ports follow the order of its hosts, of which the first stands for it.
+        names = list(self.wiring.names)
+        host_ports = self.host_ports()
+        for server, hosts in self.wiring.servers.items():
+            names[hosts[0]] = server
+            for port in (host_ports[host] for host in hosts):
+                ports_by_pair[hosts[0], port.switch].append(port.adapter.port)
+
         interfaces: dict[str, dict[str, list[str]]] = {}
-        for (switch, peer), ports in sorted(ports_by_pair.items()):
+        for (device, peer), ports in sorted(ports_by_pair.items()):
             if any(port.startswith(UNNAMED_PORT) for port in ports):
                 continue
             without_separators = [re.sub(r"[\s,;]", "", port) for port in ports]
-            interfaces.setdefault(names[switch], {})[names[peer]] = without_separators
+            interfaces.setdefault(names[device], {})[names[peer]] = without_separators
         return interfaces
 
 

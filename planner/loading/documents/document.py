@@ -86,7 +86,7 @@ class Document:
     def derivation(self) -> Derivation:
         """Where the values come from; a list with an overridden entry is no longer its file's."""
         unchanged = tuple(
-            row_file for row_file in self.row_files if not self._has_override_in(row_file.path)
+            row_file for row_file in self.row_files if not self.has_override_in(row_file.path)
         )
         return Derivation(
             sources=self.sources,
@@ -95,7 +95,11 @@ class Document:
             synonyms=self.synonyms,
         )
 
-    def _has_override_in(self, path: Path) -> bool:
+    def is_overridden(self, path: Path) -> bool:
+        """Return whether the value at `path` comes from an override."""
+        return _is_within_any(path, self.touched)
+
+    def has_override_in(self, path: Path) -> bool:
         """Return whether an override has set the value at `path`, or any part of it."""
         return any(_starts_with(override, path) for override in self.touched)
 
@@ -136,7 +140,7 @@ class Document:
             path = source
 
         # A value from another document is reported there.
-        is_overridden = _is_within_any(path, self.touched)
+        is_overridden = self.is_overridden(path)
         if not is_overridden and (origin := self._inlined_origin(path)):
             other, other_path = origin
             return other.finding(code, other_path, message, fix, at_key=at_key)

@@ -25,6 +25,7 @@ from planner.loading.shared.fabrics import (
     with_forwarding_folder,
 )
 from planner.loading.shared.sources import input_error, overridden, without_stale_source
+from planner.loading.switch_positions import with_real_names
 from planner.loading.validation.records import log, validate_record
 from planner.loading.validation.spelling import respelled
 from planner.loading.validation.versions import description_kind
@@ -45,6 +46,7 @@ def read_description[Description: Cluster | Transformer](
     Also returns the document, in which a Hugging Face `config.json` is converted to our fields.
     The forwarding tables of a cluster are checked only if there are `sidecars` to read them.
     """
+    document = with_real_names(document, lambda each: with_fabrics_respelled(each, ()))
     document, description = _validate_fields(document, record)
     if isinstance(description, Cluster):
         check_cluster(description, document, (), sidecars)

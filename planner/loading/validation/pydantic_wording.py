@@ -29,7 +29,7 @@ from planner.loading.words import choices, list_options, quote
 from planner.models.base.errors import Issue
 from planner.models.base.quantities import dimension_of
 from planner.models.base.readable import limit
-from planner.models.base.record import NODE_PATTERN
+from planner.models.base.record import NODE_PATTERN, SELECTION_PATTERN
 
 _EXPECTED = {
     **dict.fromkeys(("int_type", "int_parsing", "int_from_float"), "an integer"),
@@ -213,7 +213,7 @@ def _pattern_mismatch(failure: FieldFailure, model: type[BaseModel], data: objec
     if pattern == _NAME_PATTERN:
         message = f"the name {quote(value)} contains a space, a comma or a semicolon"
         fix = "Write the name without them, for example with `_` instead."
-    elif pattern == NODE_PATTERN:
+    elif pattern in (NODE_PATTERN, SELECTION_PATTERN):
         message = f"the name {quote(value)} contains a comma, a semicolon or stray white space"
         fix = "Write words with single spaces or `_` between them."
     else:

@@ -13,6 +13,7 @@ An identity is the digest under which a store keeps the result of a case. Other 
 package call some of the private methods, which are hidden only from users.
 """
 
+import logging
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from planner.api.schemes import contender_of, scheme_of
 from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.documents.tree import at
+from planner.loading.switch_positions import PositionNote
 from planner.loading.validation.notes import without_notes
 from planner.loading.validation.records import validate_record
 from planner.models.base.errors import CapabilityError, InputError
@@ -100,6 +102,7 @@ class Definition:
         # These are caches, which are filled as variants are loaded.
         self._identified: Identified | None = None
         self._instances: dict[Variant, Instance] = {}
+        self._shown_notes = set(first_instance.origin.notes)
         self._changing_schemes: dict[Variant, set[str]] = {}
         """For each loaded variant, those of `_schemes_to_test` that change it."""
 
@@ -200,6 +203,10 @@ class Definition:
             return self._instances[variant]
         with without_notes():
             instance = self._base_of(variant).changed(variant.changes)
+        for note in instance.origin.notes:
+            if isinstance(note, PositionNote) and note not in self._shown_notes:
+                self._shown_notes.add(note)
+                logging.getLogger(__name__).warning("warning: %s", note)
 
         # Instances can be large, so only the first and the last are kept: every table reads them.
         if variant in (self.cases[0].variant, self.cases[-1].variant):

@@ -53,7 +53,7 @@ def test_a_count_gives_parallel_links(read, heading):
     """With 8 x 100G the NIC limits: 0.75 GB at 50 GB/s."""
     data = read(sheet("leaf1,,spine1,,100G,8\nleaf2,,spine1,,100G,8.0", heading, "1"), **ALL_TO_ALL)
     assert data["topology"]["parallel_links"] == 8
-    assert "interfaces" not in data["topology"]
+    assert data["topology"]["interfaces"].keys() == {"gpu1", "gpu2", "gpu3", "gpu4"}
     assert milliseconds(data) == 15
 
 
@@ -192,6 +192,8 @@ def test_port_names_reach_an_instance_through_a_cluster_file(read, tmp_path):
         "leaf1": {"spine1": ("9", "10")},
         "leaf2": {"spine1": ("swp9",)},
         "spine1": {"leaf1": ("1", "2"), "leaf2": ("3",)},
+        **{server: {"leaf1": ("eth0",)} for server in ("gpu1", "gpu2")},
+        **{server: {"leaf2": ("eth0",)} for server in ("gpu3", "gpu4")},
     }
 
 

@@ -107,8 +107,7 @@ def test_another_format_and_order_give_the_same_topology(tmp_path):
 
     (failed,) = sheet.topology.failed_core_links
     assert (sheet.topology.core_parallel_links, failed.links) == (2, 1)
-    assert sheet.topology.switch_names[f"pod{failed.pod}/{failed.spine}"] == "agg-b3"
-    assert sheet.topology.switch_names[f"{failed.spine}/core{failed.core}"] == "super-1y"
+    assert (failed.spine, failed.core) == ("agg-b3", "super-1y")
 
 
 def test_routes_are_exported_under_the_real_names(tmp_path, monkeypatch):
@@ -237,13 +236,13 @@ def test_an_imported_all_to_all_of_4096_nics_solves(tmp_path):
 @pytest.mark.parametrize(
     ("changes", "error"),
     [
-        ({"switch_names": {"pod3/spine0": "agg"}}, "there is no switch `pod3/spine0`"),
-        ({"switch_names": {"pod0/spine0": "tor-a0"}}, "`tor-a0` is the name of another switch"),
-        ({"switch_names": {"pod0/spine0": "x", "spine0/core0": "x"}}, "`x` is the name of another"),
-        ({"failed_links": [["tor-b0", "agg-b3"]]}, "Write `spine1`, its position in the pod"),
+        ({"real_names": {"pod3/spine0": "agg"}}, "there is no switch `pod3/spine0`"),
+        ({"real_names": {"pod0/spine0": "tor-a0"}}, "`tor-a0` is the name of another switch"),
+        ({"real_names": {"pod0/spine0": "x", "spine0/core0": "x"}}, "`x` is the name of another"),
+        ({"failed_links": [["tor-a0", "agg-b3"]]}, "no link joins `tor-a0` and `agg-b3`"),
         (
             {"failed_core_links": [{"pod": 0, "spine": "agg-b3", "core": 0}]},
-            "Write its position, `pod: 1` and `spine: spine1`",
+            "`agg-b3` is not in pod 0",
         ),
     ],
 )

@@ -14,6 +14,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.reporting.bottleneck.cause import MAX_NAMED, Cause, format_names
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import compile_fabric
+from planner.models.topologies.fabrics.exceptions import failure_field
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.planes import unfold_planes
@@ -61,11 +62,14 @@ def _failed_graph_links(
 ) -> Iterator[tuple[str, str]]:
     """Yield the field and a description of each failed link that touches one of `ends`."""
     names = {labels.ends[end] for _, end in ends}
-    for edge in graph.failed_links:
+    for edge in graph.failed_pairs():
         if names & {edge.a, edge.b}:
             # `edge.links` is how many of the parallel links have failed, or `None` for all.
             down = "down" if edge.links is None else "partly down"
-            yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
+            yield (
+                f"topology.{failure_field(graph)}",
+                f"the link between {edge.a} and {edge.b} is {down}",
+            )
 
 
 def _degraded_fabric_links(
@@ -78,8 +82,9 @@ def _degraded_fabric_links(
     # Build two variants in the same way as `fabric`, so that their links can be compared.
     # If flows are striped over several planes (parallel fabrics), it has the planes unfolded.
     to_fabric = unfold_planes if view.is_striped else compile_fabric
-    without_failures = to_fabric(topology.model_copy(update={"failed_links": ()}))
-    as_designed = to_fabric(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
+    intact = topology.model_copy(update={"failed_links": (), "failed_switches": ()})
+    without_failures = to_fabric(intact)
+    as_designed = to_fabric(intact.model_copy(update={"link_overrides": ()}))
 
     # Failures and designed rates are the same in either direction, so the uplinks suffice here.
     has_failed = fabric.up_bundle_rate < without_failures.up_bundle_rate
@@ -90,7 +95,8 @@ def _degraded_fabric_links(
         spines_by_state: dict[tuple[str, str], list[str]] = {}
         for spine in np.flatnonzero(rate < designed_rate[leaf]).tolist():
             if has_failed[leaf, spine]:
-                state = ("topology.failed_links", "partly down" if rate[spine] > 0 else "down")
+                condition = "partly down" if rate[spine] > 0 else "down"
+                state = (f"topology.{failure_field(topology)}", condition)
             else:
                 state = ("topology.link_overrides", "slower than the others")
             spines_by_state.setdefault(state, []).append(labels.spine_above(leaf, spine))

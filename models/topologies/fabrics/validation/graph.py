@@ -9,8 +9,9 @@ from collections import Counter
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.topologies.fabrics.graph import Arc, FailedEdge, Graph, Link
+from planner.models.topologies.fabrics.graph import Arc, Graph, Link
 from planner.models.topologies.fabrics.validation.links import Loc, check_rates, check_repeats
+from planner.models.topologies.fabrics.validation.selections import check_selection
 from planner.models.topologies.naming import Naming, unknown_node
 
 INPUT_ERRORS = {
@@ -43,18 +44,17 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
             fix="Give every node a unique name.",
         )
 
-    for field, ends in (
-        ("links", ("a", "b")),
-        ("arcs", ("from", "to")),
-        ("failed_links", ("a", "b")),
-    ):
+    for field, ends in (("links", ("a", "b")), ("arcs", ("from", "to"))):
         for position, edge in enumerate(getattr(graph, field)):
             yield from _check_edge(graph, edge, (*loc, field, position), ends, names)
 
     # Each pair of nodes may be listed once, in either order. An entry is (key, text for a message).
     down = ((frozenset((edge.a, edge.b)), f"{edge.a}-{edge.b}") for edge in graph.failed_links)
     yield from check_repeats(down, (*loc, "failed_links"))
-    yield from _check_failures(graph, (*loc, "failed_links"), names)
+    yield from _check_failures(graph, (*loc, "failed_links"))
+    for position, text in enumerate(graph.failed_switches):
+        place = (*loc, "failed_switches", position)
+        yield from check_selection(text, graph.joined.nodes, "node", place)
     yield from _check_hosts(graph, names)
 
 
@@ -71,37 +71,44 @@ def _check_hosts(graph: Graph, nodes: Naming) -> Iterator[Issue]:
         )
 
 
-def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:
+def _check_failures(graph: Graph, loc: Loc) -> Iterator[Issue]:
     """Check that each failed link exists, and that no more of them are down than there are."""
     parallel = Counter(frozenset((link.a, link.b)) for link in graph.links)
-    joined = parallel.keys() | {frozenset((arc.source, arc.target)) for arc in graph.arcs}
 
     for position, edge in enumerate(graph.failed_links):
-        ends = frozenset((edge.a, edge.b))
-        if len(ends) < 2 or any(names.find(end) is None for end in ends):
-            continue  # `_check_edge` reports loops and unknown nodes.
+        place = (*loc, position)
+        issues = [
+            *check_selection(edge.a, graph.joined.nodes, "node", (*place, "a")),
+            *check_selection(edge.b, graph.joined.nodes, "node", (*place, "b")),
+        ]
+        if issues:
+            yield from issues
+            continue
 
-        # `edge.links` counts the parallel links that are down; `None` means all, which is valid.
-        if ends not in joined:
+        pairs = graph.joined.between(edge.a, edge.b)
+        existing = min((parallel[frozenset(pair)] for pair in pairs), default=0)
+        if not pairs and edge.a == edge.b:
+            yield _loop(edge.a, place)
+        elif not pairs:
             yield Issue(
                 code="unknown-link",
-                loc=(*loc, position),
+                loc=place,
                 message=f"no link or arc joins `{edge.a}` and `{edge.b}`",
                 fix="Name two nodes that are joined, or remove the entry.",
             )
-        elif (edge.links or 0) > parallel[ends]:
+        elif (edge.links or 0) > existing:  # `None` means all of them, which is valid.
             yield Issue(
                 code="out-of-range",
-                loc=(*loc, position, "links"),
+                loc=(*place, "links"),
                 message=f"{edge.links} links are down between `{edge.a}` and `{edge.b}`, where "
-                f"there are {parallel[ends]}",
-                fix=f"Give at most {parallel[ends]}, or leave `links` out if all are down.",
+                f"there are {existing}",
+                fix=f"Give at most {existing}, or leave `links` out if all are down.",
             )
 
 
 def _check_edge(
     graph: Graph,
-    edge: Link | Arc | FailedEdge,
+    edge: Link | Arc,
     loc: Loc,
     keys: tuple[str, str],
     names: Naming,
@@ -117,16 +124,17 @@ def _check_edge(
                 fix=names.suggested_fix(name),
             )
     if ends[0] == ends[1]:
-        yield Issue(
-            code="loop",
-            loc=loc,
-            message=f"this connects `{ends[0]}` to itself",
-            fix="Name two different nodes, or remove the line.",
-        )
-    if not isinstance(edge, FailedEdge) and edge.rate is None and graph.link_rate is None:
+        yield _loop(ends[0], loc)
+    if edge.rate is None and graph.link_rate is None:
         yield Issue(
             code="missing-key",
             loc=(*loc, "rate"),
             message="the rate is missing, and the topology has no `link_rate`",
             fix="Give `rate` here or `link_rate` for the whole topology.",
         )
+
+
+def _loop(node: str, loc: Loc) -> Issue:
+    message = f"this connects `{node}` to itself"
+    fix = "Name two different nodes, or remove the line."
+    return Issue(code="loop", loc=loc, message=message, fix=fix)

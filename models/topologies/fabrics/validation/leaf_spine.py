@@ -5,13 +5,19 @@ a `count` of spines and their own links. A `loc` is the path of a field in the i
 `names.find` returns the index of a node, or `None` if there is no such node.
 """
 
-import bisect
-import itertools
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from planner.models.base.errors import Issue
-from planner.models.topologies.fabrics.leaf_spine import FailedLink, LeafSpine, LinkOverride
-from planner.models.topologies.fabrics.validation.links import Loc, check_rates, check_repeats
+from planner.models.topologies.fabrics.leaf_spine import (
+    FailedLink,
+    FatTree,
+    LeafSpine,
+    LinkOverride,
+)
+from planner.models.topologies.fabrics.leaf_spine_arrays import installed_links
+from planner.models.topologies.fabrics.validation.links import Loc, check_rates, repeated_link
+from planner.models.topologies.fabrics.validation.selections import check_selection, no_link
 
 
 def check_fabric(fabric: LeafSpine) -> Iterator[Issue]:
@@ -20,60 +26,75 @@ def check_fabric(fabric: LeafSpine) -> Iterator[Issue]:
     yield from check_rates(fabric, loc)
     yield from _check_fields(fabric, loc)
     yield from _check_names(fabric, loc)
-    for field in ("link_overrides", "failed_links"):
-        yield from _check_links(fabric, getattr(fabric, field), (*loc, field))
-    yield from _check_failures(fabric, (*loc, "failed_links"))
+
+    issues = [
+        *_check_links(fabric, fabric.link_overrides, (*loc, "link_overrides")),
+        *_check_links(fabric, fabric.failed_links, (*loc, "failed_links")),
+    ]
+    yield from issues or _check_failures(fabric, (*loc, "failed_links"))
+    yield from _check_failed_switches(fabric, (*loc, "failed_switches"))
 
 
 def _check_links(
     fabric: LeafSpine, links: Sequence[LinkOverride | FailedLink], loc: Loc
 ) -> Iterator[Issue]:
-    """Check that each entry names an existing leaf and spine, and that none is repeated."""
-    names_by_end = {"leaf": fabric.leaf_names(), "spine": fabric.spine_names()}
+    """Check that each entry selects existing links, and that none is repeated."""
+    first_entry: dict[object, int] = {}
     for position, link in enumerate(links):
-        for end, names in names_by_end.items():
-            name = getattr(link, end)
-            if names.find(name) is not None:
-                continue
+        place = (*loc, position)
+        if issues := list(_check_ends(fabric, link, place)):
+            yield from issues
+            continue
 
-            fix = names.suggested_fix(name, end)
-            # Unless it is a bare number, the name may be left over from a fabric of another size.
-            if not str(name).isdigit():
-                fix += f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in a study)."
-            for place, real_name in getattr(fabric, "switch_names", {}).items():
-                if end == "spine" and real_name == name and place.startswith("pod"):
-                    fix = f"Write `{place.partition('/')[2]}`, its position in the pod."
-            message = f"there is no {end} `{name}`"
-            yield Issue(code="unknown-node", loc=(*loc, position, end), message=message, fix=fix)
+        pairs = fabric.switches.leaf_links(link.leaf, link.spine)
+        if not pairs:
+            yield no_link(link.leaf, link.spine, place)
 
-    # Each entry becomes a key that identifies its link, and a name for the message. Only a failed
-    # link can name a plane, which is one of several parallel copies of the fabric.
-    identified = (
-        ((link.leaf, link.spine, getattr(link, "plane", None)), f"{link.leaf}-{link.spine}")
-        for link in links
-    )
-    yield from check_repeats(identified, loc)
+        # Ranges of failures may overlap, but two overrides of one link could contradict each other.
+        keys: Sequence[object] = pairs
+        if isinstance(link, FailedLink):
+            keys = [(link.leaf, link.spine, link.plane)]
+        first = min((first_entry.setdefault(key, position) for key in keys), default=position)
+        if first != position:
+            yield repeated_link(f"{link.leaf}-{link.spine}", first, place)
+
+
+def _check_ends(fabric: LeafSpine, link: LinkOverride | FailedLink, loc: Loc) -> Iterator[Issue]:
+    """Check that an entry's leaves and spines exist."""
+    switches = fabric.switches
+    ends = (("leaf", link.leaf, switches.leaves), ("spine", link.spine, switches.spines))
+    for end, text, among in ends:
+        for issue in check_selection(text, among, end, (*loc, end)):
+            fix = issue.fix
+            if text in switches.cores.labels or (end == "leaf" and text in switches.spines.labels):
+                fix = "Name the leaf first. A link to a core switch goes into `failed_core_links`."
+            elif issue.code == "unknown-node" and not text.isdigit():
+                # The name may be left over from a fabric of another size.
+                fix += f" If you resized the fabric, set its `{loc[-2]}=[]` (`[[]]` in a study)."
+            yield replace(issue, fix=fix)
+
+
+def _check_failed_switches(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
+    """Check that each entry selects spines or core switches."""
+    switches = fabric.switches
+    kind = "spine or core switch" if isinstance(fabric, FatTree) else "spine"
+    for position, text in enumerate(fabric.failed_switches):
+        fix = ""
+        if fabric.leaf_names().find(text) is not None:
+            fix = "For a leaf that is down, leave its hosts out of the workload."
+        yield from check_selection(text, switches.above_leaves, kind, (*loc, position), fix)
 
 
 def _check_failures(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
     """Check that no more parallel links are down than there are."""
-    spines = fabric.spine_names()
-    overridden = {(link.leaf, link.spine): link.parallel_links for link in fabric.link_overrides}
-    group_ends = list(itertools.accumulate(group.count for group in fabric.spine_groups))
+    if not any(failed.links for failed in fabric.failed_links):  # All links of each pair are down.
+        return
 
+    installed = installed_links(fabric)
     for position, failed in enumerate(fabric.failed_links):
-        spine = spines.find(failed.spine)
-        # `links=None` means that all links are down. `_check_links` reports an unknown spine.
-        if failed.links is None or spine is None:
-            continue
-
-        regular = fabric.parallel_links
-        if fabric.spine_groups:
-            group_of_spine = bisect.bisect(group_ends, spine)  # Groups hold consecutive spines.
-            regular = fabric.spine_groups[group_of_spine].parallel_links
-        existing = overridden.get((failed.leaf, failed.spine)) or regular
-
-        if failed.links > existing:
+        pairs = fabric.switches.leaf_links(failed.leaf, failed.spine)
+        existing = min(int(installed[pair]) for pair in pairs)
+        if failed.links is not None and failed.links > existing:
             yield Issue(
                 code="out-of-range",
                 loc=(*loc, position, "links"),

@@ -71,9 +71,11 @@ def check_repeats(links: Iterable[tuple[Hashable, str]], loc: Loc) -> Iterator[I
     for position, (link, name) in enumerate(links):
         first = seen.setdefault(link, position)
         if first != position:
-            yield Issue(
-                code="link-repeated",
-                loc=(*loc, position),
-                message=f"the link `{name}` is already listed in entry {first} (counted from 0)",
-                fix="Keep one entry for each link.",
-            )
+            yield repeated_link(name, first, (*loc, position))
+
+
+def repeated_link(name: str, first: int, loc: Loc) -> Issue:
+    """Return the error for the entry at `loc`, whose link is also that of the entry `first`."""
+    message = f"the link `{name}` is already listed in entry {first} (counted from 0)"
+    fix = "Keep one entry for each link."
+    return Issue(code="link-repeated", loc=loc, message=message, fix=fix)

@@ -12,8 +12,9 @@ import math
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.leaf_spine import FailedCoreLink, FatTree, LeafSpine
 from planner.models.topologies.fabrics.validation.links import Loc
+from planner.models.topologies.fabrics.validation.selections import check_selection, no_link
 from planner.models.topologies.naming import Naming, unknown_node
 
 MOST_ROUTES = 65_536
@@ -33,7 +34,7 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
         yield from _check_planes(fabric)
     if isinstance(fabric, FatTree):
         yield from _check_core(fabric)
-        yield from _check_switch_names(fabric)
+        yield from _check_real_names(fabric)
 
     factors = _route_factors(fabric)
     routes = math.prod(factors.values())
@@ -108,35 +109,46 @@ def _check_core(tree: FatTree) -> Iterator[Issue]:
     planes = tree.planes.count if tree.planes and not tree.planes.joined else 0
     for at, link in enumerate(tree.failed_core_links):
         loc = ("failed_core_links", at)
-        for field, count in (("pod", tree.pods), ("core", tree.cores_per_spine), ("plane", planes)):
-            yield from _among((*loc, field), getattr(link, field), count)
-        if tree.spine_names().find(link.spine) is None:
-            yield _unknown_spine(tree, (*loc, "spine"), link.spine)
+        yield from _check_core_link(tree, link, loc)
+        yield from _among((*loc, "plane"), link.plane, planes)
         if (link.links or 0) > tree.core_parallel_links:
             message = f"{link.links} links are down, but there are {tree.core_parallel_links}"
             fix = "Give at most `core_parallel_links`, or remove `links` to fail all."
             yield _issue("out-of-range", (*loc, "links"), message, fix)
 
 
-def _unknown_spine(tree: FatTree, loc: Loc, name: str) -> Issue:
-    """Return the error for a failed core link's spine, with the position behind a real name."""
-    for position, real_name in tree.switch_names.items():
-        if real_name == name and position.startswith("pod"):
-            pod, _, spine = position.removeprefix("pod").partition("/")
-            fix = f"Write its position, `pod: {pod}` and `spine: {spine}`."
-            return _issue("unknown-node", loc, f"there is no spine `{name}`", fix)
-    return unknown_node(("topology", *loc), name, "spine", tree.spine_names())
-
-
-def _check_switch_names(tree: FatTree) -> Iterator[Issue]:
-    """Check that each name is for a position that exists, and that no two switches share one."""
-    if not tree.switch_names:
+def _check_core_link(tree: FatTree, link: FailedCoreLink, loc: Loc) -> Iterator[Issue]:
+    """Check that the pod, spines and core switches of an entry exist, and are linked."""
+    switches = tree.switches
+    issues = [
+        *_among((*loc, "pod"), link.pod, tree.pods),
+        *check_selection(link.spine, switches.spines, "spine", ("topology", *loc, "spine")),
+    ]
+    if isinstance(link.core, int):
+        issues += _among((*loc, "core"), link.core, tree.cores_per_spine)
+    else:
+        core_loc = ("topology", *loc, "core")
+        issues += check_selection(link.core, switches.cores, "core switch", core_loc)
+    yield from issues
+    if issues:
         return
 
-    positions = Naming(tree.upper_positions(), "switch")
-    taken = {*tree.leaf_names(), *tree.host_names(), *positions} - tree.switch_names.keys()
-    for position, name in tree.switch_names.items():
-        loc = ("switch_names", position)
+    if link.pod is not None and link.pod not in switches.spines_by_pod(link.spine):
+        message = f"`{link.spine}` is not in pod {link.pod}"
+        yield _issue("unknown-link", (*loc, "pod"), message, "Remove `pod`.")
+    elif not switches.core_links(link.pod, link.spine, link.core):
+        yield no_link(link.spine, str(link.core), ("topology", *loc))
+
+
+def _check_real_names(tree: FatTree) -> Iterator[Issue]:
+    """Check that each name is for a position that exists, and that no two switches share one."""
+    if not tree.real_names:
+        return
+
+    positions = Naming(tree.switches.spine_positions + tree.switches.core_positions, "switch")
+    taken = {*tree.leaf_names(), *tree.host_names(), *positions} - tree.real_names.keys()
+    for position, name in tree.real_names.items():
+        loc = ("real_names", position)
         if positions.find(position) is None:
             yield unknown_node(("topology", *loc), position, "switch", positions)
         elif name in taken:

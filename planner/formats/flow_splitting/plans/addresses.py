@@ -3,8 +3,9 @@
     gpu01/0,10.0.0.1/31
     10.0.0.3 gpu01/1
 
-A host is one NIC; `gpu01/1` is port 1 of the server `gpu01`. The two cells may come in either
-order, and other cells are skipped. The prefix length is optional, and only routes need it.
+A host is one NIC; `gpu01/1` is port 1 of the server `gpu01`, and `gpu01/eth0` its port of that name
+in `topology.interfaces`. The two cells may come in either order, and other cells are skipped. The
+prefix length is optional, and only routes need it.
 
 Hosts are numbered. A `Naming` is the sequence of their names, and its `find` returns the number of
 a name, or `None`.
@@ -13,7 +14,7 @@ a name, or `None`.
 import functools
 import itertools
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_interface, ip_network
 from pathlib import Path
 from typing import NamedTuple
@@ -21,7 +22,10 @@ from typing import NamedTuple
 from planner.formats.accounting import note
 from planner.formats.options import Options
 from planner.formats.source import Source
+from planner.loading.data_files.cells import from_text_cell
 from planner.loading.words import choices, in_lines
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.naming import Naming
 
 Address = IPv4Address | IPv6Address
@@ -66,21 +70,23 @@ def addressed_names(options: Options, ports: Naming, nics: Naming) -> Naming:
     return ports if names_a_port else nics
 
 
-def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> dict[int, Address]:
+def read_addresses(
+    options: Options, topology: LeafSpine | Graph, hosts: Naming, needed: Iterable[int]
+) -> dict[int, Address]:
     """Return address[host]; raises `InputError` unless each needed host has one of its own."""
-    entries = _read_entries(options, hosts, needed, example="10.0.0.1")
+    entries = _read_entries(options, topology, hosts, needed, example="10.0.0.1")
     return {host: entry.ip for host, entry in entries.items()}
 
 
 def read_prefixes(
-    options: Options, hosts: Naming, needed: list[int]
+    options: Options, topology: LeafSpine | Graph, hosts: Naming, needed: list[int]
 ) -> tuple[dict[int, Prefix], list[str]]:
     """Return, for each needed host, a routing prefix that covers no other host; and warnings.
 
     The prefix is the host's subnet. If that is unknown or shared, it is a host route (the single
     address), which gets a warning because the host's leaf may not advertise it.
     """
-    entries = _read_entries(options, hosts, needed, example="10.0.0.1/31")
+    entries = _read_entries(options, topology, hosts, needed, example="10.0.0.1/31")
     prefix_of_ip = {entry.ip: entry.subnet or ip_network(entry.ip) for entry in entries.values()}
     shared = _in_shared_subnets(prefix_of_ip)
     for ip in shared:
@@ -132,15 +138,18 @@ class _Assignment:
 
 
 def _read_entries(
-    options: Options, hosts: Naming, needed: Iterable[int], example: str
+    options: Options,
+    topology: LeafSpine | Graph,
+    hosts: Naming,
+    needed: Iterable[int],
+    example: str,
 ) -> dict[int, _Entry]:
     """Return the entry of each host in the file; an error suggests the address `example`."""
     file = Source(Path(options.text("addresses", "")))
     assignment = _Assignment(hosts)
     cells_with_length: list[str] = []
     partly_skipped_lines = []
-    for line, words in file.lines():
-        cells = _with_name_joined(_cells(words), hosts)
+    for line, cells in _rows(file, topology, hosts):
         line_hosts = [host for host in map(hosts.find, cells) if host is not None]
         line_ips = [ip for ip in map(parse_address, cells) if ip]
         cells_with_length += [cell for cell in cells if "/" in cell and parse_address(cell)]
@@ -169,9 +178,48 @@ def _read_entries(
     return {host: _Entry(ip, subnets.get(ip)) for host, ip in ip_of_host.items()}
 
 
+def _rows(file: Source, topology: LeafSpine | Graph, hosts: Naming) -> list[tuple[int, list[str]]]:
+    """Return the number and the cells of each line, with the hosts under their own names."""
+    rows = [(line, _with_name_joined(_cells(words), hosts)) for line, words in file.lines()]
+    host_of = _hosts_by_interface(topology)
+    rows = [(line, _with_interface_joined(cells, host_of)) for line, cells in rows]
+
+    # If a sheet numbers its ports from 1, `gpu01/1` has two meanings. The other lines decide.
+    named = {cell for _, cells in rows for cell in cells if cell in host_of}
+    if all(hosts.find(name) is not None for name in named):
+        return rows
+    return [(line, [host_of.get(cell, cell) for cell in cells]) for line, cells in rows]
+
+
+def _hosts_by_interface(topology: LeafSpine | Graph) -> dict[str, str]:
+    """Return the host behind each name `SERVER/INTERFACE` that the topology gives."""
+    if isinstance(topology, Graph) or not topology.hosts:
+        return {}
+
+    leaf_of = {host: leaf for leaf, its_hosts in topology.hosts.items() for host in its_hosts}
+    host_of = {}
+    for device, interfaces_by_leaf in topology.interfaces.items():
+        ports = topology.servers.get(device, (device,))
+        for leaf, interfaces in interfaces_by_leaf.items():
+            on_leaf = [host for host in ports if leaf_of.get(host) == leaf]
+            for interface, host in zip(interfaces, on_leaf, strict=False):
+                host_of[f"{device}/{interface}"] = host
+    return host_of
+
+
+def _with_interface_joined(cells: list[str], names: Container[str]) -> list[str]:
+    """Join the cells that are not addresses, if they are a server and one of its interfaces."""
+    server, *words = [cell for cell in cells if not parse_address(cell)] or [""]
+    interface = "".join(words)  # The import drops the blanks of a name such as `Port 1`.
+    for name in (f"{server}/{interface}", server + interface):
+        if name in names:
+            return [name, *filter(parse_address, cells)]
+    return cells
+
+
 def _cells(words: Iterable[str]) -> list[str]:
-    """Split a line at blanks, commas and semicolons, and drop quotation marks."""
-    return re.findall(r'[^,;"\s]+', " ".join(words))
+    """Split a line at blanks, commas and semicolons, and drop quotation marks and escapes."""
+    return [from_text_cell(cell) for cell in re.findall(r'[^,;"\s]+', " ".join(words))]
 
 
 def _with_name_joined(cells: list[str], hosts: Naming) -> list[str]:

@@ -66,7 +66,8 @@ class Probes:
         self.subflows_per_pair = Counter(pair for pair, _ in subflows)
 
         pairs = list(self.subflows_per_pair)
-        self.address = read_addresses(options, self.hosts, needed=itertools.chain(*pairs))
+        needed = itertools.chain(*pairs)
+        self.address = read_addresses(options, instance.topology, self.hosts, needed)
         self.paths = _working_paths(instance, pairs)
 
     def write_form(self, file: Path) -> list[Path]:

@@ -196,7 +196,8 @@ def _given_or_assumed_addresses(
 
     # The user gives addresses to ports or to NICs. With 8 NICs, the ports 3 and 11 are on NIC 3.
     names = addressed_names(options, Labels(instance).hosts, instance.topology.host_names())
-    address_of_name = read_addresses(options, names, {host % len(names) for host in hosts})
+    needed = {host % len(names) for host in hosts}
+    address_of_name = read_addresses(options, instance.topology, names, needed)
     return {host: address_of_name[host % len(names)] for host in hosts}
 
 

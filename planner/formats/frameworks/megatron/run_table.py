@@ -9,6 +9,7 @@ import io
 
 from planner.formats.frameworks.configuration import Setup
 from planner.formats.frameworks.megatron.flags import FLAGS
+from planner.loading.data_files.cells import as_text_cell
 from planner.models.heterogeneous_training.input.machines import Cluster
 
 _FEATURES = {"experts", "latent_attention", "window", "head_size", "prediction_layers"}
@@ -46,6 +47,7 @@ def run_table(setup: Setup, pools: tuple[Cluster, ...], seconds: float) -> str |
         if value not in (None, ()):
             cells[name] = " ".join(map(str, value)) if isinstance(value, tuple) else value
 
+    values = [as_text_cell(cell) if isinstance(cell, str) else cell for cell in cells.values()]
     file = io.StringIO()
-    csv.writer(file, lineterminator="\n").writerows([cells.keys(), cells.values()])
+    csv.writer(file, lineterminator="\n").writerows([cells.keys(), values])
     return file.getvalue()
