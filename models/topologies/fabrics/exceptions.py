@@ -28,7 +28,7 @@ class CoreBundle(NamedTuple):
 
 def link_overrides(fabric: LeafSpine) -> dict[tuple[int, int], LinkOverride]:
     """Return the override of each leaf and spine that have one."""
-    overrides = {}
+    overrides: dict[tuple[int, int], LinkOverride] = {}
     for override in fabric.link_overrides:
         pairs = fabric.switches.leaf_links(override.leaf, override.spine)
         overrides |= dict.fromkeys(pairs, override)
