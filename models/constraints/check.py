@@ -12,6 +12,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.problem_model import ProblemModel
 from planner.models.base.readable import counted
 from planner.models.constraints.compilation import rules_of
+from planner.models.constraints.fields import limit_words
 from planner.models.constraints.rule import Rule
 
 VIOLATIONS = {
@@ -79,8 +80,9 @@ def _violations(rule: Rule, values: FloatArray | None) -> Iterator[Violation]:
 
     row = rule.tightest_row(values)
     where = rule.row_text(row, rule.sums(values)[row])
+    where += f", but must be {limit_words(rule.constraint)}"
     if broken_rows > 1:
-        where += f", the worst of {counted(int(broken_rows), 'violated row')}"
+        where += f"; it is the worst of {counted(int(broken_rows), 'violated row')}"
 
     dimension = rule.cells.dimension
     yield Violation(

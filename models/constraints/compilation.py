@@ -291,6 +291,8 @@ def _column(cells: Cells, name: str, place: Place) -> Column:
 
 def _unknown(kind: str, name: str, known: Sequence[str], place: Place) -> _InvalidConstraintError:
     fix = suggest(name, Naming(known, "")) if known else "Remove it: this quantity has none."
+    if name.startswith(("!", "^", "not ")):  # The nearest name would mean the opposite.
+        fix = "To exclude labels, write `{not: LABELS}`."
     message = f"there is no {kind} `{name[:200]}`"
     return _InvalidConstraintError("constraint-unknown-name", place, message, fix)
 

@@ -133,3 +133,9 @@ def without_constraints[AnyInstance: Instance](instance: AnyInstance) -> AnyInst
     if "view" in vars(instance) and not instance._has_constraints_in_view:
         vars(relaxed)["view"] = vars(instance)["view"]
     return relaxed
+
+
+def limit_words(constraint: Constraint) -> str:
+    """Return the limits as the user wrote them, such as `at least 1 and at most 4`."""
+    words = {"at_least": "at least", "at_most": "at most", "equals": "exactly"}
+    return " and ".join(f"{words[name]} {limit}" for name, limit in constraint.limits.items())

@@ -81,7 +81,8 @@ class Rule:
         """Return a row with its sum in words, such as "the sum of `rate` is 2 for worker a"."""
         dimension = self.cells.dimension
         amount = f"{total:.6g}" if dimension is None else readable(total, dimension, digits=4)
-        text = f"the sum of `{self.quantity.name}` is {amount}"
+        kind = "weighted sum" if self.constraint.terms else "sum"
+        text = f"the {kind} of `{self.quantity.name}` is {amount}"
 
         pairs = zip(self.constraint.for_each, self.labels(row), strict=False)
         group = ", ".join(f"{column} {label}" for column, label in pairs)

@@ -19,7 +19,6 @@ from planner.models.base.timeline import Timeline
 from planner.models.expert_placement.costs.exchanges import gpu_loads, link_traffic
 from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.costs.replicas import sum_by_expert
-from planner.models.expert_placement.evaluation.quantities import expert_rules
 from planner.models.expert_placement.evaluation.violations import malformations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -32,7 +31,7 @@ from planner.pictures.style import ORANGE, SKY, canvas, text
 from planner.pictures.ticks import name_axis
 from planner.results.instance import instance_of
 from planner.results.result import Result
-from planner.solvers.expert_placement.common.scores import scored_placement, with_valid_trial
+from planner.solvers.expert_placement.common.scores import scored_placement
 from planner.solvers.expert_placement.reporting.rivals import baseline_placement
 
 MAX_GPUS = 32
@@ -45,8 +44,7 @@ _TINY = 1e-300
 
 def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `placement`, `traffic` if that is minimised, `load`, and `copies` if any."""
-    instance = cast("ExpertPlacement", instance_of(result))
-    view = instance.view
+    view = cast("ExpertPlacement", instance_of(result)).view
     plan = cast("Placement", result.plan)
     if any(malformations(view, plan)):
         return ()
@@ -57,7 +55,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     minimises_traffic = not view.fields.balances
     if minimises_traffic:
         plots.append(_traffic(result, view, placed))
-    plots.append(_load(result, view, with_valid_trial(view, expert_rules(instance), plan)))
+    plots.append(_load(result, view, plan))
     if copies.max() > 1:
         plots.append(_copies(view, copies))
     return tuple(plots)

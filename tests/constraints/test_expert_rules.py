@@ -205,6 +205,7 @@ def test_the_formulation_has_the_rows(seed):
     assert result.value == (pytest.approx(min(allowed)) if allowed else None)
 
 
+@pytest.mark.exhaustive
 def test_a_rule_that_is_met_changes_nothing(free):
     met = rule("copies", for_each=["layer", "expert"], at_least=1)
     result = pl.solve(server(met, rule("copies", "off", at_most=None)))
@@ -212,7 +213,7 @@ def test_a_rule_that_is_met_changes_nothing(free):
     assert result.performance.baseline == free.performance.baseline
 
 
-@repeated("split", ["even", "nearest", "uneven"], quick=1, in_ci=3)
+@repeated("split", ["even", "nearest", "uneven"], quick=0, in_ci=3)
 def test_the_plan_and_its_trial_meet_the_rules_and_stay_balanced(split):
     result = pl.solve(server(APART, SURVIVES, DRAIN, split=split))
     assert pl.verify(result)
@@ -225,6 +226,7 @@ def test_the_plan_and_its_trial_meet_the_rules_and_stay_balanced(split):
     assert result.value < 1.1 * result.baselines["without constraints"].objective.value
 
 
+@pytest.mark.exhaustive
 def test_verify_refutes_a_plan_that_breaks_a_rule(free, ruled, tmp_path):
     verification = edited_verification(ruled, tmp_path / "edited.json", plan=free.plan)
     assert "constraint-violated" in [violation.code for violation in verification.violations]
@@ -254,6 +256,7 @@ def test_an_integer_program_refutes_three_experts_apart_on_two_nodes():
     assert all(f"`{each['name']}`" in result.why[0].message for each in apart)
 
 
+@pytest.mark.exhaustive
 def test_no_gain_is_claimed_over_a_baseline_that_breaks_a_rule(ruled):
     text = " ".join(str(ruled).split())
     assert ruled.performance.baseline is None
@@ -261,12 +264,14 @@ def test_no_gain_is_claimed_over_a_baseline_that_breaks_a_rule(ruled):
     assert "without constraints" in text
 
 
+@pytest.mark.exhaustive
 def test_a_previous_plan_that_breaks_a_rule_is_not_kept(free):
     result = pl.solve(server(APART, SURVIVES), previous=free)
     assert not result.violations
     assert result.plan != free.plan
 
 
+@pytest.mark.exhaustive
 def test_the_export_has_the_map_and_warns_of_rebalancing(tmp_path, caplog):
     instance = server(DRAIN, model="qwen3-30b-a3b", limits={"redundant_experts": 4})
     result = pl.solve(instance | {"objective": "load"}, time_limit=5)
@@ -285,6 +290,7 @@ def test_the_export_has_the_map_and_warns_of_rebalancing(tmp_path, caplog):
         (rule("copys", at_most=0), "copies"),
         (rule("copies", where={"nodes": 0}, at_most=0), "node"),
         (rule("copies", where={"gpu": 12}, at_most=0), "12"),
+        (rule("copies", where={"node": "!1"}, at_most=0), "To exclude labels"),
     ],
 )
 def test_a_wrong_rule_is_refused_with_the_nearest_one(written, words):
@@ -338,6 +344,7 @@ def test_added_rows_that_share_an_entry_are_in_different_rules():
     assert _disjoint_groups(iter([*rows, other_limit])) == [rows[::2], rows[1:2], [other_limit]]
 
 
+@pytest.mark.exhaustive
 def test_a_trial_is_fitted_although_the_plan_meets_the_rule(free):
     only_in_trial = counts(free.plan.trial.experts, gpus=12) > counts(free.plan.experts, gpus=12)
     layer, gpu, expert = np.argwhere(only_in_trial)[0].tolist()
@@ -346,3 +353,9 @@ def test_a_trial_is_fitted_although_the_plan_meets_the_rule(free):
     plan = pl.solve(server(ban)).plan
     assert (plan.experts == free.plan.experts).all()
     assert not counts(plan.trial.experts, gpus=12)[layer, gpu, expert]
+
+
+def test_a_method_that_ignores_the_rules_is_still_scored_on_held_out_steps():
+    free, ruled = (pl.solve(server(*rules), "quick") for rules in ((), (SURVIVES,)))
+    assert broken(ruled)
+    assert ruled.performance.figure == free.performance.figure

@@ -385,3 +385,13 @@ def test_instances_without_a_model_refuse_the_field(name, request):
     path = request.config.rootpath / "instances" / "heterogeneous_training" / f"{name}.yaml"
     with pytest.raises(pl.InputError, match="takes no constraints"):
         pl.load(path, overrides={"constraints": [SHORT_END]})
+
+
+def test_a_stopped_search_does_not_show_the_rules_as_free(ruled):
+    relaxed = ruled.baselines["without constraints"]
+    no_better = relaxed.model_copy(update={"objective": ruled.objective})
+    changes = {"baselines": {"without constraints": no_better}, "status": "feasible"}
+    assert "no better plan was found" in str(ruled.model_copy(update=changes))
+
+    stopped = ruled.model_copy(update=changes | {"stopped_by": "time"})
+    assert "without constraints" not in str(stopped)

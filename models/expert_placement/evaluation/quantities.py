@@ -118,7 +118,7 @@ COPIES = PlanQuantity(
     meaning="The replicas of an expert on a GPU, for the load objectives. A sum stays within "
     "one layer, unless its limit is `at_most: 0`.",
     columns={
-        "layer": "the MoE layer, from 0",
+        "layer": "the MoE layer, from 0, as in `pin`; exports also count the dense layers",
         "gpu": "the GPU, from 0; a failed one keeps its number",
         "node": "the GPU's node, from 0",
         "expert": "the expert, from 0",

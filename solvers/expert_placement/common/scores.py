@@ -1,16 +1,13 @@
 """The figures by which placements are compared, on held-out steps if there are any."""
 
-from collections.abc import Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.constraints.rule import Rule
 from planner.models.expert_placement.costs.layer_time import LayerTimes, layer_times
 from planner.models.expert_placement.costs.loads import max_to_mean, peaks_by_step, shares_of
 from planner.models.expert_placement.costs.objectives import layer_costs
 from planner.models.expert_placement.evaluate import scored_pair
-from planner.models.expert_placement.evaluation.quantities import trial_breaks_rules
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 
@@ -24,13 +21,6 @@ class ScoredPlacement(NamedTuple):
     view: View
     placed: IntArray
     shares: FloatArray | None
-
-
-def with_valid_trial(view: View, rules: Sequence[Rule], plan: Placement) -> Placement:
-    """Return the plan without a trial that violates a rule, and so cannot stand for it."""
-    if trial_breaks_rules(view, rules, plan):
-        return plan.model_copy(update={"trial": None})
-    return plan
 
 
 def scored_placement(view: View, plan: Placement) -> ScoredPlacement:

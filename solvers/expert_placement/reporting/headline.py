@@ -33,7 +33,7 @@ from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.reporting.engine_advice import sglang_refusal
 from planner.models.expert_placement.view import View
-from planner.solvers.expert_placement.common.scores import score, scored_placement, with_valid_trial
+from planner.solvers.expert_placement.common.scores import score, scored_placement
 from planner.solvers.expert_placement.reporting.balance import balance_headline, uncompared_headline
 from planner.solvers.expert_placement.reporting.traffic import traffic_headline
 from planner.solvers.expert_placement.reporting.wording import LEVEL_TOLERANCE
@@ -56,7 +56,6 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         return _completed(traffic_headline(view, plan, outcome), instance, plan, outcome)
 
     rules = expert_rules(instance)
-    plan = with_valid_trial(view, rules, plan)
 
     def compared() -> Headline:
         parts = balance_headline(view, plan, outcome, rules)
