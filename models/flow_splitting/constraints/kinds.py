@@ -1,7 +1,7 @@
 """Tells the three kinds of rule on a fabric apart, and refuses the forms that none of them has."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -24,7 +24,8 @@ from planner.models.flow_splitting.constraints.links import (
 from planner.models.flow_splitting.constraints.passages import Passages
 from planner.models.flow_splitting.constraints.ruled_view import Avoidance, with_bars, with_rates
 from planner.models.flow_splitting.network.traffic import LISTABLE
-from planner.models.flow_splitting.plan import FlowPlan
+from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan, uses_ecmp
+from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
@@ -76,18 +77,38 @@ def on_fabric(
         return quantity
 
     if is_on_switches(constraint):
-        table = _passages(instance, constraint)
-        return replace(quantity, cells=lambda _: table.cells, values=_if_valid(table.traffic))
+        cells = _passages(instance, constraint).cells
+    else:
+        cells = link_cells(instance.switches, PERCENT if is_headroom(constraint) else SIZE)
 
-    switches = instance.switches
-    cells = link_cells(switches, PERCENT if is_headroom(constraint) else SIZE)
+    def values(_: object, plan: FlowPlan, evaluation: Evaluation) -> FloatArray | None:
+        has_time = evaluation.objective.value is not None or evaluation.surrogate is not None
+        if not has_time or not isinstance(plan, FabricPlan):
+            return None
+        try:
+            return _values(instance, constraint, plan)
+        except CapabilityError:  # Its subflows cannot be listed.
+            return None
 
-    def values(plan: FabricPlan) -> FloatArray:
-        if is_headroom(constraint):
-            return link_utilisation(switches, instance.view, plan)
-        return link_traffic(instance.view, plan)[switches.working]
+    return replace(quantity, cells=lambda _: cells, values=values)
 
-    return replace(quantity, cells=lambda _: cells, values=_if_valid(values))
+
+def _values(instance: "FlowSplitting", constraint: Constraint, plan: FabricPlan) -> FloatArray:
+    """Return the entries of a constraint's quantity, for a plan that delivers its flows."""
+    view, switches = instance.view, instance.switches
+    if is_headroom(constraint):
+        return link_utilisation(switches, view, plan)
+
+    # One sample of ECMP may miss a link by luck, so the mean of an even hash stands for it.
+    if isinstance(plan, ExplicitPlan) and plan.hashed and not uses_ecmp(plan):
+        if switches.routes.fabric.port is not None:
+            raise CapabilityError("the hash of a bond has no known means")
+        view = replace(view, may_hash=True)
+        plan = all_hashed(view, queue_pairs=1)
+
+    if is_on_switches(constraint):
+        return _passages(instance, constraint).traffic(plan)
+    return link_traffic(view, plan)[switches.working]
 
 
 def _passages(instance: "FlowSplitting", constraint: Constraint) -> Passages:
@@ -99,23 +120,6 @@ def _passages(instance: "FlowSplitting", constraint: Constraint) -> Passages:
             instance.topology, instance.free_view, instance.switches, jobs, columns
         )
     return instance.passages[columns]
-
-
-def _if_valid(
-    values: Callable[[FabricPlan], FloatArray],
-) -> Callable[[object, FlowPlan, Evaluation], FloatArray | None]:
-    """Return `PlanQuantity.values`, given the values of a plan that delivers its flows."""
-
-    def checked(_: object, plan: FlowPlan, evaluation: Evaluation) -> FloatArray | None:
-        has_time = evaluation.objective.value is not None or evaluation.surrogate is not None
-        if not has_time or not isinstance(plan, FabricPlan):
-            return None
-        try:
-            return values(plan)
-        except CapabilityError:  # Its subflows cannot be listed.
-            return None
-
-    return checked
 
 
 def _refuses_form(instance: "FlowSplitting", constraint: Constraint) -> Refusal | None:
@@ -168,7 +172,7 @@ def _refuses_limit(instance: "FlowSplitting", rule: Rule) -> Refusal | None:
     if is_on_switches(rule.constraint):
         fix = "Write `at_most: 0`, or limit each of its links with `to` and `for_each: link`."
         return "the traffic through a switch can only be forbidden", fix
-    if np.diff(rule.matrix.indptr).max() > 1:
+    if np.diff(rule.matrix.indptr).max(initial=0) > 1:
         fix = "To limit each of them, write `for_each: link`."
         return f"`{rule.name}` adds up several links, which takes only `at_most: 0`", fix
     return None

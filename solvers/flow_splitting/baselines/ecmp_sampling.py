@@ -107,7 +107,9 @@ def sample_plan(
     plan = join_steps(graph_steps) if fabric is None else explicit_plan(fabric, fabric_steps)
 
     # The plan's flag `hashed` declares that two subflows of a flow may take the same path.
-    if not merge and any(np.max(subflows) > 1 for _, subflows in steps):
+    # It also makes `constraints` on traffic judge the mean instead of this sample.
+    may_repeat_paths = not merge and any(np.max(subflows) > 1 for _, subflows in steps)
+    if may_repeat_paths or view.limits_traffic:
         plan = plan.model_copy(update={"hashed": True})
     return plan, link_times
 

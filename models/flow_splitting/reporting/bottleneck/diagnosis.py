@@ -90,7 +90,8 @@ def _ruled_cut_cause(instance: FlowSplitting, step: Step) -> Cause:
     cuts = (cut for cut in ruled_cuts(instance.view, step) if math.isfinite(cut.time))
     cut = max(cuts, key=lambda cut: cut.time)
     where = cut.place(Labels(instance).ends)
-    field = cut.rules[0] if len(cut.rules) == 1 else "constraints"
+    has_one_cause = len(cut.rules) == 1 and instance.view.caps is None
+    field = cut.rules[0] if has_one_cause else "constraints"
     message = f"What `{field}` leaves of them needs {format_time(instance.view, cut.time)}."
     return Cause(field, where, message, f"{where}, because of `{field}`")
 

@@ -77,8 +77,12 @@ def _colour_within(routes: Routes, pieces: IntArray, is_barred: BoolArray) -> Ro
     # Subflows are in the same group while all their decisions agree, and each decision is balanced
     # within every group. Each decision appends a digit: half 1 and then spine 2 of 3 is spine 5.
     group = np.zeros_like(flow)
-    choices = []
+    choices: list[IntArray] = []
     for tiers, options in (lane_tiers, lanes), (spine_tiers, spines), (core_tiers, core_links):
+        if tiers is core_tiers and routes.flows.bars is not None and routes.fabric.port is None:
+            # All lanes to a spine share its core links. With bars, no mod-k start makes up for it.
+            group = choices[-1]
+
         choice = np.zeros_like(flow)
         for prime in _prime_factors(options):
             decision = _colour_subflows(routes, flow, group, tiers, prime)
