@@ -12,6 +12,8 @@ from ruled_instances import broken, rule
 import planner as pl
 from planner.models.constraints.compilation import rules_of
 from planner.models.flow_splitting import MODEL
+from planner.models.flow_splitting.network.routes import Routes
+from planner.solvers.flow_splitting.common.heuristics.construction import colour_routes
 
 LEAVES, SPINES = 3, 3
 GB = 1e9
@@ -397,3 +399,20 @@ def test_a_scheme_that_treats_all_flows_alike_refuses_avoidance(scheme):
 def test_headroom_does_not_change_the_description_of_the_network():
     data = fabric({"collective": RING}, headroom("*", "*", "50 %"), nic_rate="24G")
     assert "oversubscribed 2:1" in " ".join(str(pl.solve(data)).split())
+
+
+def test_weights_do_not_merge_parallel_links_with_caps(tmp_path):
+    limit = rule("traffic", where={"link": "leaf0 -> spine0 (2)"}, at_most="1 GB")
+    result = pl.solve(fabric({"collective": RING}, limit, parallel_links=2))
+    assert pl.verify(result)
+    with pytest.raises(pl.CapabilityError, match="parallel links"):
+        pl.export(result, "wcmp-weights", tmp_path / "weights.csv")
+
+
+def test_the_first_colouring_balances_core_links_across_parallel_uplinks():
+    sizes = {"spines": 2, "parallel_links": 2, "hosts_per_leaf": 2, "core_parallel_links": 2}
+    flows = [{"from": f"host{at}", "to": f"host{at + 4}", "size": "1 GB"} for at in range(4)]
+    data = fabric({"flows": flows}, avoid(spine="spine0"), **THREE_TIERS, **sizes)
+    view = pl.load(data).view
+    routes = Routes(view.fabric, view.steps[0].flows, keeps_pins=True)
+    assert routes.time(colour_routes(routes, np.ones(4, dtype=int))) == pytest.approx(1)

@@ -68,6 +68,9 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     fabric = instance.view.fabric
     if not isinstance(result.plan, FabricPlan) or fabric is None or fabric.port is not None:
         raise CapabilityError("WCMP weights need a leaf-spine fabric or a fat-tree, without planes")
+    if instance.view.caps is not None and max(fabric.lanes, fabric.core_lanes) > 1:
+        message = "WCMP weights merge parallel links, which `constraints` on `traffic` tell apart"
+        raise CapabilityError(f"{message}; export `frr-policy` or `source-ports`")
     labels = Labels(instance)
     routes = Routes(fabric)
     switch_of_link = link_tails(routes).tolist()
