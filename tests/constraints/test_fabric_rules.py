@@ -14,6 +14,7 @@ from planner.models.constraints.compilation import rules_of
 from planner.models.flow_splitting import MODEL
 from planner.models.flow_splitting.network.routes import Routes
 from planner.solvers.flow_splitting.common.heuristics.construction import colour_routes
+from planner.studies.running.deployed import evaluate_failover, failover_of
 
 LEAVES, SPINES = 3, 3
 GB = 1e9
@@ -416,3 +417,12 @@ def test_the_first_colouring_balances_core_links_across_parallel_uplinks():
     view = pl.load(data).view
     routes = Routes(view.fabric, view.steps[0].flows, keeps_pins=True)
     assert routes.time(colour_routes(routes, np.ones(4, dtype=int))) == pytest.approx(1)
+
+
+def test_a_study_times_a_failover_that_leaves_the_rules_and_says_so():
+    workload = {"collective": RING, "routes": "per_target"}
+    intact = pl.solve(fabric(workload, avoid(spine="spine0")))
+    failed = pl.load(fabric(workload, avoid(spine="spine0"), failed_links=[["leaf0", "spine1"]]))
+    running = evaluate_failover(failover_of(intact), failed)
+    assert running.missed_requirement == "violates `constraints[avoid]`"
+    assert running.values["completion_time"] > intact.value

@@ -179,7 +179,7 @@ def test_the_expressions_of_a_quantity_have_its_values():
     formulation = pl.formulate(instance)
     formulation.model.solve(pulp.HiGHS(msg=False))
     plan = formulation.plan()
-    for quantity in MODEL.quantities:
+    for quantity in (each for each in MODEL.quantities if each.name != "traffic"):  # Of fabrics.
         entries = [pulp.value(entry) or 0 for entry in formulation.quantities[quantity.name]]
         expected = quantity.values(instance, plan, MODEL.evaluate(instance, plan))
         assert entries == pytest.approx(expected.tolist())

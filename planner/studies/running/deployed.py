@@ -6,9 +6,10 @@ the traffic of a failed link to the remaining paths.
 
 from planner.catalog import get
 from planner.models.base.instance import Instance
+from planner.models.constraints.check import VIOLATED
 from planner.results.instance import instance_of
 from planner.results.judge import Circumstances, judge
-from planner.results.performance import figures_of
+from planner.results.performance import declared_figures, uncompared
 from planner.results.result import Result
 from planner.solvers.contract import Answer
 from planner.solvers.failover import Failover
@@ -23,17 +24,17 @@ def failover_of(intact: Result) -> Failover | None:
 
 
 def evaluate_failover(failover: Failover | None, failed: Instance) -> Running:
-    """Return the values of the running plan, which are unknown if it violates a constraint."""
+    """Return the values of the running plan, which are unknown if it cannot run."""
     if failover is None:
         return Running()
 
     instance, plan = failover.after(failed)
     circumstances = Circumstances(method="given", may_break_limits=True)
     result = judge(instance, Answer(plan=plan), circumstances)
-    performance = figures_of(result)
-    if performance is None:  # The plan is infeasible.
+    if any(violation.code != VIOLATED for violation in result.violations) or result.value is None:
         return Running()
 
+    performance = uncompared(result, declared_figures(result))
     metrics = row_metrics(result, result.metrics)
     values = {name: value for name, value in metrics.items() if isinstance(value, float)}
     for figure in (performance.figure, *performance.others):
@@ -41,4 +42,6 @@ def evaluate_failover(failover: Failover | None, failed: Instance) -> Running:
             values[figure.name] = figure.value
 
     missed = get(result.problem).missed_requirement(result.warnings) or ""
+    if result.violations:  # The system keeps running, but outside the user's `constraints`.
+        missed = missed or f"violates `{result.violations[0].constraint}`"
     return Running(values=values, assumption=failover.assumption, missed_requirement=missed)
