@@ -45,7 +45,7 @@ def link_utilisation(switches: Switches, view: View, plan: FabricPlan) -> FloatA
         time = max(float(paced.times(load).max()), nic_time(view, step) or 0.0)
         if time:
             peak_rate = np.maximum(peak_rate, load[switches.working] / time)
-    return peak_rate / switches.routes.rate[switches.working]
+    return np.asarray(peak_rate / switches.routes.rate[switches.working])
 
 
 def _loads_by_step(view: View, plan: FabricPlan) -> Iterator[tuple[Step, FloatArray]]:
