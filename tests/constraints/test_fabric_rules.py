@@ -411,12 +411,12 @@ def test_weights_do_not_merge_parallel_links_with_caps(tmp_path):
 
 
 def test_the_first_colouring_balances_core_links_across_parallel_uplinks():
-    sizes = {"spines": 2, "parallel_links": 2, "hosts_per_leaf": 2, "core_parallel_links": 2}
-    flows = [{"from": f"host{at}", "to": f"host{at + 4}", "size": "1 GB"} for at in range(4)]
+    sizes = {"spines": 2, "parallel_links": 8, "hosts_per_leaf": 8, "core_parallel_links": 8}
+    flows = [{"from": f"host{at}", "to": f"host{at + 16}", "size": "1 GB"} for at in range(16)]
     data = fabric({"flows": flows}, avoid(spine="spine0"), **THREE_TIERS, **sizes)
     view = pl.load(data).view
     routes = Routes(view.fabric, view.steps[0].flows, keeps_pins=True)
-    assert routes.time(colour_routes(routes, np.ones(4, dtype=int))) == pytest.approx(1)
+    assert routes.time(colour_routes(routes, np.ones(16, dtype=int))) == pytest.approx(1)
 
 
 def test_a_study_times_a_failover_that_leaves_the_rules_and_says_so():
@@ -433,3 +433,5 @@ def test_flows_that_share_a_next_hop_share_their_avoided_spines():
     rules = [avoid("a", source="host0", spine="spine0"), avoid("b", source="host1", spine="spine1")]
     result = pl.solve(fabric({"flows": flows, "routes": "per_target"}, *rules))
     assert result.to_frame()["spine"].tolist() == ["spine2", "spine2"]
+    assert result.is_optimal
+    assert result.bound_verified
