@@ -431,7 +431,7 @@ def test_a_study_times_a_failover_that_leaves_the_rules_and_says_so():
 def test_flows_that_share_a_next_hop_share_their_avoided_spines():
     flows = [{"from": source, "to": "host2", "size": "1 GB"} for source in ("host0", "host1")]
     rules = [avoid("a", source="host0", spine="spine0"), avoid("b", source="host1", spine="spine1")]
-    result = pl.solve(fabric({"flows": flows, "routes": "per_target"}, *rules))
-    assert result.to_frame()["spine"].tolist() == ["spine2", "spine2"]
-    assert result.is_optimal
-    assert result.bound_verified
+    assert pl.solve(fabric({"flows": flows}, *rules, spines=2)).is_optimal
+
+    result = pl.solve(fabric({"flows": flows, "routes": "per_target"}, *rules, spines=2))
+    assert [reason.code for reason in result.why] == ["flow-barred"]
