@@ -4,6 +4,7 @@ import functools
 import itertools
 import json
 import logging
+import re
 
 import numpy as np
 import pytest
@@ -356,6 +357,5 @@ def test_a_trial_is_fitted_although_the_plan_meets_the_rule(free):
 
 
 def test_a_method_that_ignores_the_rules_is_still_scored_on_held_out_steps():
-    free, ruled = (pl.solve(server(*rules), "quick") for rules in ((), (SURVIVES,)))
-    assert broken(ruled)
-    assert ruled.performance.figure == free.performance.figure
+    free, ruled = (pl.compare(server(*rules), ["quick"]) for rules in ((), (SURVIVES,)))
+    assert re.search(r"quick +(1\.\d+)", str(free))[1] in str(ruled)

@@ -67,7 +67,8 @@ def test_a_violation_names_its_worst_row():
     result = pl.evaluate(gossip(rule("rate", for_each="worker", at_most=0.45)), rates)
     (violation,) = result.violations
     assert violation.constraint == "constraints[rule]"
-    assert violation.where.endswith("is 0.6 for worker eu2, the worst of 3 violated rows")
+    assert "is 0.6 for worker eu2, but must be at most 0.45" in violation.where
+    assert violation.where.endswith("the worst of 3 violated rows")
 
 
 def test_an_empty_selection_is_zero_with_a_warning():
@@ -133,17 +134,12 @@ def test_names_are_unique_and_terms_are_limited(monkeypatch):
         pl.load(gossip(rule("rate", at_most=1)))
 
 
-@pytest.mark.parametrize("problem", ["expert_placement", "rcpsp"])
+@pytest.mark.parametrize("problem", ["model_placement", "rcpsp"])
 def test_other_problems_refuse_the_field(problem):
     with pytest.raises(pl.InputError) as raised:
         pl.load(pl.load(pl.new(problem)).data() | {"constraints": [rule("copies", at_most=1)]})
     (finding,) = raised.value.findings
     assert finding.message == f"`{problem}` takes no `constraints`"
-
-
-def test_a_fabric_refuses_every_constraint():
-    with pytest.raises(pl.InputError, match="only a graph without hosts"):
-        pl.load(pl.new("flow_splitting"), overrides={"constraints": [rule("traffic", at_most=0)]})
 
 
 def test_the_data_has_the_field_only_if_it_is_used_and_loads_again():

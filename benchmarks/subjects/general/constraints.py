@@ -22,6 +22,7 @@ INSTANCES = Path(__file__).resolve().parents[3] / "instances"
 WITH_RULES = (
     "hierarchical_sharding/reward_model",
     "flow_splitting/sovereign_wan",
+    "flow_splitting/shared_fabric",
     "gossip_rates/metered_regions",
     "entanglement_scheduling/contracts",
     "heterogeneous_training/borrowed_pool",
@@ -38,6 +39,12 @@ ADDED_RULES: dict[str, dict[str, Any]] = {
         "sum": "share",
         "where": {"source": "Berlin", "target": {"not": "Leipzig"}, "to": "Leipzig"},
         "at_most": 0,
+    },
+    "flow_splitting/ten_thousand_gpus": {
+        "sum": "utilisation",
+        "for_each": "link",
+        "where": {"from": "leaf[0-9]"},
+        "at_most": "80 %",
     },
     "gossip_rates/germany50": {
         "sum": "rate",
