@@ -43,6 +43,8 @@ class Itemised:
     """If only the worst item is optimised: the metric by which the others slow an item down."""
     bound: str | None = None
     """The metric with the best value of each item that any plan can reach."""
+    captions: Callable[[Any], Mapping[str, str]] | None = None
+    """Maps an instance to what people read in place of the names that were generated."""
 
     def label(self, item: str) -> str:
         """Return the display name of one item's value; without a name, that of the worst."""

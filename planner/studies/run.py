@@ -267,10 +267,11 @@ class StudyRun:
             return sheet
 
         # The seeds and failures of a choice share the verdict that its first case holds.
-        verdicts = decision.verdicts()
+        by_choice = decision.verdicts()
+        verdicts = list(by_choice)
         for choice, members in decision.choices.members.items():
             for entry in members:
-                verdicts[entry.number] = verdicts[choice]
+                verdicts[entry.number] = by_choice[choice] if entry.is_finished else entry.status
         return replace(sheet, columns=[*sheet.columns, Column("verdict", verdicts)])
 
     def _frame(self, make_sheet: Callable[[], Sheet]) -> "pandas.DataFrame":

@@ -60,7 +60,13 @@ def answer_of(axes, rows, incomparable=(), **keys):
     }
     study = pl.study(PROJECT, axes=changes, **keys)
     entries = [
-        Entry(x.number, x.labels, replace(row, id=str(x.number)), x.variant, {"late": "is late"})
+        Entry(
+            x.number,
+            x.labels,
+            row and replace(row, id=str(x.number)),
+            x.variant,
+            {"late": "is late"},
+        )
         for x, row in zip(study.cases, rows, strict=True)
     ]
     table = CaseTable(study, entries, None, SimpleNamespace(was_stopped=False))

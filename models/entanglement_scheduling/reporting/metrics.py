@@ -10,6 +10,8 @@ Besides its meaning and unit, a `Measure` may have these settings:
   present limit, and its `value_for` converts a limit to the field's value.
 """
 
+import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -29,6 +31,19 @@ def _demands(instance: EntanglementScheduling) -> Sequence[str]:
     return [demand.name for demand in instance.view.demands]
 
 
+def _demand_ends(instance: EntanglementScheduling) -> dict[str, str]:
+    """Return the end nodes of each demand without a name of its own, as in `a-b`."""
+    nodes = instance.view.network.names
+    ends = {}
+    for demand in instance.view.demands:
+        is_unnamed = re.fullmatch(r"demand\d+", demand.name)
+        if is_unnamed and demand.source is not None and demand.target is not None:
+            ends[demand.name] = f"{nodes[demand.source]}-{nodes[demand.target]}"
+
+    counts = Counter(ends.values())
+    return {name: text if counts[text] == 1 else f"{text} ({name})" for name, text in ends.items()}
+
+
 def _has_listed_demands(instance: EntanglementScheduling) -> bool:
     """Return whether names identify the demands; another draw gives them to other nodes."""
     return instance.workload.kind != "random"
@@ -39,6 +54,7 @@ def _per_admitted_demand(quantity: str, if_rejected: float | None = None) -> Ite
         noun="demand",
         quantity=quantity,
         names=_demands,
+        captions=_demand_ends,
         listed_by="demands",
         if_unlisted=if_rejected,
     )
@@ -96,6 +112,7 @@ METRICS = {
             noun="demand",
             quantity="admission",
             names=_demands,
+            captions=_demand_ends,
             if_zero="rejected",
             is_watched_on=_has_listed_demands,
         ),

@@ -37,4 +37,5 @@ PROBLEM = Problem(
         "load-exceeds-memory": "holds too few requests",
         "requests-unchecked": "may not hold its requests",
     },
+    fatal_shortfalls=("experts-exceed-memory", "server-does-not-start"),
 )

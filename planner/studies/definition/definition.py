@@ -40,7 +40,7 @@ from planner.studies.definition.question import (
     check_show,
     enforceable_limits,
     read_choose,
-    read_threshold,
+    read_number,
 )
 from planner.studies.definition.selection import Where, read_pattern, select_cases
 
@@ -151,8 +151,8 @@ class Definition:
         return files
 
     def threshold(self, key: str, name: str, unit: Unit) -> float:
-        """Return a limit under `at_most` or `at_least` in base units; raises `InputError`."""
-        return read_threshold(self._document, self.fields, key, name, unit)
+        """Return a limit or a weight of `choose` in base units; raises `InputError`."""
+        return read_number(self._document, self.fields, key, name, unit)
 
     @property
     def _folder(self) -> Path:

@@ -12,6 +12,7 @@ from planner.api.limits import read_seconds
 from planner.models.base.errors import InputError
 from planner.models.base.field_errors import field_error
 from planner.models.base.record import Count, Index, Record, Share, Text
+from planner.studies.definition.figures import WEIGHTED_SUM
 
 
 def _seconds(value: object) -> float:
@@ -30,6 +31,7 @@ def _listed(value: object) -> object:
 
 Seconds = Annotated[float, Field(gt=0), BeforeValidator(_seconds)]
 PartialCases = Annotated[tuple[dict[str, Any], ...], BeforeValidator(_listed)]
+Weights = Annotated[dict[str, Any], Field(min_length=1)]
 
 
 class Limits(Record):
@@ -67,9 +69,11 @@ class Show(Record):
 class Choose(Record):
     """The decision: the best case that meets some limits. Names are metrics or numeric axes."""
 
-    minimise: Text | None = None
-    """What to minimise, such as `cost`; without this or `maximise`, the objective decides."""
-    maximise: Text | None = None
+    minimise: Text | Weights | None = None
+    """What to minimise, such as `cost`; without this or `maximise`, the objective decides. Weights
+    by name, such as `{cables: 1950, alpha_beta_time: 40 per ms}`, give the metric `weighted_sum`.
+    It is shown as the price if it is minimised and no plan changes it."""
+    maximise: Text | Weights | None = None
     """What to maximise instead."""
     at_most: dict[str, Any] = Field(default={})
     """Upper limits with their units, such as `{duration: 30 d}`."""
@@ -82,11 +86,23 @@ class Choose(Record):
     the scenarios of failures, losses and delays."""
 
     @property
+    def goal_key(self) -> Literal["minimise", "maximise"]:
+        """The field that holds the goal."""
+        return "maximise" if self.maximise else "minimise"
+
+    @property
+    def weights(self) -> dict[str, Any]:
+        """The weights of the goal as they are written, by name; empty unless it is a sum."""
+        goal = self.maximise or self.minimise
+        return goal if isinstance(goal, dict) else {}
+
+    @property
     def goal(self) -> str:
         """What to optimise, for `StudyRun.series`: `max:NAME`, `min:NAME` or `objective`."""
-        if self.maximise:
-            return f"max:{self.maximise}"
-        return f"min:{self.minimise}" if self.minimise else "objective"
+        name = WEIGHTED_SUM if self.weights else self.maximise or self.minimise
+        if name is None:
+            return "objective"
+        return f"max:{name}" if self.maximise else f"min:{name}"
 
 
 class Fields(Record):

@@ -22,14 +22,15 @@ from planner.models.base.measures import Unit, split_item
 from planner.results.shown import measures_of
 from planner.studies.definition.errors import ErrorCollector
 from planner.studies.definition.fields import Choose, Fields
-from planner.studies.definition.figures import NAMES, OWN_FIGURES
+from planner.studies.definition.figures import NAMES, OWN_FIGURES, WEIGHTED_SUM
 from planner.studies.definition.suggestions import suggest_metric
-from planner.studies.definition.values import magnitude, threshold
+from planner.studies.definition.values import magnitude, threshold, weight
 
 Axes = Mapping[str, Sequence[str]]
 """The labels of each valid axis, by its name."""
 Thresholds = dict[tuple[str, str], float]
 """Limits in base units, by side (`at_most` or `at_least`) and by name of the metric or axis."""
+GOAL_KEYS = ("minimise", "maximise")
 
 
 def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector) -> None:
@@ -62,6 +63,8 @@ def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector)
     if measures:
         # `OWN_FIGURES` describe the solve: `gap`, `seconds` and the like.
         metric_names = [*measures, *_figure_names(problem), *OWN_FIGURES, *axis_names]
+        if fields.choose and fields.choose.weights:
+            metric_names.append(WEIGHTED_SUM)
         check_name("value", show.value, metric_names, "metrics")
         for name in show.pareto or ():
             check_name("pareto", name, metric_names, "metrics")
@@ -86,23 +89,27 @@ def read_choose(
             continue
 
         metric, _ = split_item(name, measures)
-        if measures and metric not in units:
+        is_term = len(place) == 3 and key in GOAL_KEYS
+        is_sum = name == WEIGHTED_SUM and bool(choose.weights)
+        if (is_sum and is_term) or (measures and metric not in units and not is_sum):
             message = f"{quote(name)} is not a metric or a numeric axis"
             fix = suggest_metric(instance.problem, name, [*figure_names, *units])
             errors.add("case-unknown", place, message, fix)
-        elif key in ("at_most", "at_least"):
-            unit = units.get(metric, "1")
+        elif is_term or key in ("at_most", "at_least"):
             with errors.catching():
-                thresholds[key, name] = read_threshold(errors.document, fields, key, name, unit)
+                number = read_number(errors.document, fields, key, name, units.get(metric, "1"))
+                if not is_term:
+                    thresholds[key, name] = number
     return thresholds
 
 
-def read_threshold(document: Document, fields: Fields, side: str, name: str, unit: Unit) -> float:
-    """Return the limit at `choose.SIDE.NAME` in base units; raises `InputError`."""
+def read_number(document: Document, fields: Fields, key: str, name: str, unit: Unit) -> float:
+    """Return the limit or the weight at `choose.KEY.NAME` in base units; raises `InputError`."""
+    parse = weight if key in GOAL_KEYS else threshold
     try:
-        return threshold(getattr(fields.choose, side)[name], unit)
+        return parse(getattr(fields.choose, key)[name], unit)
     except PydanticCustomError as error:
-        place = ("choose", side, name)
+        place = ("choose", key, name)
         raise document.error(error.type, place, error.message(), fix_of(error)) from None
 
 

@@ -43,6 +43,8 @@ _COUNTS_PER_SECOND = ("ebit/s", "1/s")
 """Units of metrics whose limits may also be written in Hz."""
 _NUMBER_AND_UNIT = re.compile(r"\s*([+-]?(?:\d[\d_]*\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)(\D*)")
 """A number, and the unit after it: `1.5e3 GB` gives `1.5e3` and ` GB`."""
+_PER = re.compile(r"\s+per\s+|\s*/\s*")
+"""Separates a weight from its unit, in `40 per ms` or `40/ms`."""
 _FLOAT_DIGITS = Context(prec=15)
 """Rounds to the number of decimal digits that a float always preserves."""
 
@@ -116,6 +118,33 @@ def threshold(written: Any, unit: Unit) -> float:
         fix = "Write it as in `150000`, `1.5e5` or `40 %`."
         raise field_error("quantity-syntax", f"{quote(written)} is not a plain number", fix)
     return number.value
+
+
+def weight(written: Any, unit: Unit) -> float:
+    """Parse the weight of a metric, such as `1950` or `12 per 100 Gbit/s`; return it per base unit.
+
+    The metric's `unit` is as in `threshold`. Raises `PydanticCustomError`.
+    """
+    text, *per = _PER.split(label_of(written), maxsplit=1)
+    number = magnitude(text)
+    if number is None or number.dimension is not None:
+        fix = "Write it as in `1950` or `40 per ms`."
+        raise field_error("quantity-syntax", f"{quote(written)} is not a weight", fix)
+
+    if not per:
+        # The base unit is rarely the one that is meant: link rates are in bytes per second.
+        dimension = shown.dimension_of(unit)
+        if dimension is not None and dimension != PERCENT:
+            fix = f"Say per what it counts, as in `{text} per {dimension.unit}`."
+            raise field_error("quantity-syntax", f"the weight {quote(written)} has no unit", fix)
+        return number.value
+
+    (amount,) = per
+    size = threshold(amount if _NUMBER_AND_UNIT.fullmatch(amount) else f"1 {amount}", unit)
+    if size <= 0:
+        fix = "Give the weight per a positive amount."
+        raise field_error("quantity-syntax", f"{quote(written)} is not a weight", fix)
+    return number.value / size
 
 
 def meaning(label: str) -> Hashable:

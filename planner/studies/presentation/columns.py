@@ -3,8 +3,11 @@
 `everything` collects all that is known of the cases, for CSV files and DataFrames.
 """
 
+from contextlib import suppress
 from dataclasses import replace
 
+from planner.models.base.errors import InputError
+from planner.studies.definition.figures import WEIGHTED_SUM
 from planner.studies.definition.values import is_integer
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.series import Series
@@ -97,6 +100,8 @@ def everything(table: CaseTable) -> Sheet:
 
     objective_name = table.series().name  # Without a name, `series` gives the objective.
     columns += [table.series(name).column() for name in table.metrics if name != objective_name]
+    with suppress(InputError):  # The goal is no sum, or names a job or demand that no case has.
+        columns.append(table.series(WEIGHTED_SUM).column())
 
     columns += [stored_column(table, name) for name in ("origin", "seconds", "version", "message")]
     columns.append(Column("warnings", [_warning_codes(entry) for entry in table]))

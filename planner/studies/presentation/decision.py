@@ -32,6 +32,7 @@ from planner.studies.presentation.qualifications import error_words, running_wor
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import REPORT_ROWS, Column, Sheet
 from planner.studies.presentation.table import CaseTable
+from planner.studies.presentation.weighted_sum import formula
 
 
 class Decision:
@@ -49,10 +50,17 @@ class Decision:
         """The axes that tell the choices apart."""
         self.noun = "size" if self.axes == ["GPUs"] else "case"
         """What sentences call a choice."""
+        self.unfinished = {
+            choice
+            for choice, members in self.choices.members.items()
+            if not all(entry.is_finished for entry in members)
+        }
+        """The choices with an interrupted case or one not run; no conclusion covers them."""
         # The costs of all cases in a named metric: its values, signed so that less is better.
         self._case_costs = functools.cache(lambda name: ranking.costs(table, table.series(name)))
 
         self.goal = self.choices.pooled(choose.goal)
+        self._weights = choose.weights
         self.has_default_goal = not (choose.minimise or choose.maximise)
         self.figure = self.choices.pooled(FIGURE)
         self.limits = list(read_limits(choose, self.choices))
@@ -142,16 +150,15 @@ class Decision:
 
     @property
     def is_ruled_out(self) -> bool:
-        """Whether it is proved of every choice that has run that it cannot meet the limits."""
+        """Whether it is proved of every finished choice that it cannot meet the limits."""
         if self.chosen is not None or self.undecided or self.limits_unknown_to_solver:
             return False
 
-        known = set(self.known)
-        for choice, members in self.choices.members.items():
-            statuses = {entry.status for entry in members}
-            if choice not in known and "infeasible" not in statuses and statuses != {"not run"}:
-                return False
-        return True
+        without_values = self.choices.members.keys() - self.known - self.unfinished
+        return all(
+            any(entry.status == "infeasible" for entry in self.choices.members[choice])
+            for choice in without_values
+        )
 
     def _might_win(self, outdated: int) -> bool:
         """Return whether an outdated choice could beat the chosen one; its axes are certain."""
@@ -165,11 +172,11 @@ class Decision:
         table = self.cases
         if self.choices.effective_axes:
             # Some axis has an effect, so an ignored one matters only as the goal or in a limit.
-            needed = [series.name for series in self.compared]
+            needed = [name for series in self.compared for name in self.choices.sources(series)]
         else:
             # The model ignores every axis along which there is something to choose.
             needed = self.choices.varied_axes
-        return [table.titles[name] for name in needed if name in table.ignored_axes]
+        return [table.titles[name] for name in dict.fromkeys(needed) if name in table.ignored_axes]
 
     def _is_known(self, choice: int) -> bool:
         if self.ignored_titles:  # Nothing can be decided by an axis that has no effect.
@@ -210,7 +217,8 @@ class Decision:
 
     def is_fixed(self, series: Series) -> bool:
         """Return whether the choice alone decides a series, whatever the plan and the failure."""
-        return series.is_fixed and series.name not in self.choices.adverse_axes
+        sources = self.choices.sources(series)
+        return series.is_fixed and set(sources).isdisjoint(self.choices.adverse_axes)
 
     def name(self, case: int) -> str:
         """Return the display name of a choice."""
@@ -277,10 +285,12 @@ class Decision:
         columns = [
             case_column(table),
             *(axis_column(table, axis) for axis in self.axes),
-            *(series.column() for series in metrics),
+            *(series.column() for series in (*self._other_terms(), *metrics)),
             Column("verdict", verdicts, words=verdict_words.__getitem__),
             *(series.column() for series, _ in self.without_replanning()),
-            *training.columns(table, without=[series.name for series in self.compared]),
+            *training.columns(
+                table, without=[*self._weights, *(each.name for each in self.compared)]
+            ),
         ]
 
         rows = list(self.choices.members)
@@ -302,6 +312,15 @@ class Decision:
             in_slots = self.choices.pooled(table.series(LATENCY))
             sheet = replace(sheet, columns=[*sheet.columns, in_slots.column()])
         return replace(sheet, display=display)
+
+    def _other_terms(self) -> Iterator[Series]:
+        """Yield the terms of the goal that have no column yet, so that the sum can be checked."""
+        shown = {*self.axes, *(series.name for series in self.compared)}
+        for series, weight in self.cases.terms:
+            if series.name not in shown:
+                # The worst value of a term is the one that worsens the sum.
+                is_less_better = weight * self.goal.sign >= 0
+                yield self.choices.pooled(replace(series, sense="min" if is_less_better else "max"))
 
     def verdicts(self) -> list[str]:
         """Return a verdict for each case number."""
@@ -326,7 +345,7 @@ class Decision:
             members = self.choices.members.get(choice, ())
             if any(entry.status == "infeasible" for entry in members):
                 return "no plan"
-            if any(entry.status == "unfinished" for entry in members):
+            if choice in self.unfinished and any(entry.row for entry in members):
                 return "unfinished"
             entry = self.cases[choice]
             return "unknown" if entry.is_feasible else entry.status.replace("_", " ")
@@ -338,6 +357,8 @@ class Decision:
         return f"{goal} to {self.requirement}" if self.limits else goal
 
     def _remarks(self, verdicts: Sequence[str]) -> Iterator[str]:
+        if self._weights:
+            yield f"{self.goal.label} = {formula(self.cases.terms, self._weights)}"
         if error := error_words(*self.compared):
             yield error
         if "marginal" in verdicts:

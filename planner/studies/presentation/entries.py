@@ -6,7 +6,8 @@ of a case has its status, objective, bound and metrics.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from typing import Self
 
 from planner.models.base.evaluation import PlanWarning
 from planner.results.caveats import IN_LIKELY_RANGE
@@ -40,6 +41,27 @@ class Entry:
     def is_finished(self) -> bool:
         """Whether it has run, and was not interrupted; otherwise nothing is concluded from it."""
         return self.row is not None and self.row.stopped_by != "interrupt"
+
+    def without_provisional_values(self) -> Self:
+        """Return the case; if it was interrupted, with only the record of that attempt."""
+        row = self.row
+        if row is None or self.is_finished:
+            return self
+
+        attempt = Row(
+            id=row.id,
+            problem=row.problem,
+            method=row.method,
+            seed=row.seed,
+            time_limit=row.time_limit,
+            outcome="late",
+            stopped_by=row.stopped_by,
+            origin=row.origin,
+            seconds=row.seconds,
+            version=row.version,
+            finished_at=row.finished_at,
+        )
+        return replace(self, row=attempt)
 
     @property
     def warnings(self) -> tuple[PlanWarning, ...]:

@@ -165,9 +165,14 @@ def _zero_items(table: CaseTable, metric: str) -> Callable[[int], list[str]]:
     all_series = _item_series(table, metric)
     all_series.sort(key=lambda each: not any(_known(table, each)))
 
+    itemised = table.measures[metric].itemised
+    captions = table.captions(itemised) if itemised else {}
+
     def zeros(case: int) -> list[str]:
-        names = [each.name for each in all_series if each.values[case] == 0]
-        return [name.removeprefix(f"{metric}.") for name in names]
+        names = [
+            each.name.removeprefix(f"{metric}.") for each in all_series if each.values[case] == 0
+        ]
+        return [captions.get(name, name) for name in names]
 
     return zeros
 

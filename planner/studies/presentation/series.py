@@ -18,6 +18,7 @@ from planner.models.base.evaluation import Sense
 from planner.models.base.measures import Unit, unit_name
 from planner.models.base.readable import natural_unit
 from planner.results import shown
+from planner.studies.definition.figures import WEIGHTED_SUM
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.sheet import Column
 
@@ -135,6 +136,10 @@ class Series:
         """Return a number without its unit, usually with three significant digits."""
         if self.errors:  # A prediction is not exact, even if it is a count.
             return shown.rounded(number, error=None)  # Three digits, with trailing zeros.
+
+        # Designs may differ only in the last digits of their prices.
+        if self.name == WEIGHTED_SUM and self.is_fixed and abs(number) >= 1:
+            return f"{number:,.0f}" if self._is_count else f"{number:,.2f}"
 
         # Near 1, as of a hit rate or a convergence factor, the distance from 1 matters.
         if self.unit == "1" and abs(number - 1) < NEAR_ONE:

@@ -24,7 +24,7 @@ from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.result import Result
 from planner.studies.definition.definition import Definition
-from planner.studies.definition.figures import FIGURE, NAMES, OWN_FIGURES, RUNNING
+from planner.studies.definition.figures import FIGURE, NAMES, OWN_FIGURES, RUNNING, WEIGHTED_SUM
 from planner.studies.definition.labels import (
     axis_titles,
     case_name,
@@ -35,11 +35,13 @@ from planner.studies.definition.labels import (
 )
 from planner.studies.definition.suggestions import suggest_metric
 from planner.studies.definition.values import magnitude
+from planner.studies.presentation.captions import item_captions
 from planner.studies.presentation.entries import Entry, grouped, sweeps
 from planner.studies.presentation.ignored import why_ignored
 from planner.studies.presentation.performances import Performances, PerformanceSource
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import WARNED
+from planner.studies.presentation.weighted_sum import Term, weighted_sum
 from planner.studies.storage.rows import Running
 
 _SPREAD_SUFFIX = re.compile("_(p5|p95|stderr)$")
@@ -68,15 +70,17 @@ class CaseTable:
         self.study = study
         self.run_again = run_again
         """The sentence that says how to replace stored rows, without its full stop."""
-        self.entries = entries
+        self.entries = [entry.without_provisional_values() for entry in entries]
         self.result_of = result_of
         self._source = source
         # Parses a label such as `16 GB` to (value, dimension), or to `None` if it is no number.
         self._magnitude = functools.cache(magnitude)
+        self.captions = functools.cache(functools.partial(item_captions, study))
+        """For a kind of item, what people read in place of generated names such as `demand0`."""
         self.axes = [name for name, labels in study.axes.items() if len(labels) > 1]
         """The axes that vary, `method` and `seed` among them."""
         self.titles = axis_titles(study.axes, study.instance._written)
-        self.rows = [entry.row for entry in entries if entry.row is not None]
+        self.rows = [entry.row for entry in self.entries if entry.row is not None]
         self.measures = shown.measures_of(study.problem.name)
         """The unit, label and direction of each metric that the problem declares."""
         # A caveat is a function that turns the metrics of a case into a remark.
@@ -356,6 +360,9 @@ class CaseTable:
 
         if name in OWN_FIGURES:  # `objective`, `bound`, `gap` and `seconds`.
             return self._row_series(name)
+        if name == WEIGHTED_SUM and (choose := self.study.fields.choose) and choose.weights:
+            is_finished = [entry.is_finished for entry in self]
+            return weighted_sum(self.terms, "max" if choose.maximise else "min", is_finished)
         # An axis may have the name of a metric. The metric wins only if some case has it.
         if name in self._metric_names or (name in self.measures and name not in self.study.axes):
             return self._metric_series(name)
@@ -376,6 +383,22 @@ class CaseTable:
         known = [*NAMES, *figure_names, *self.metrics, *OWN_FIGURES, *self.axes, *self.measures]
         fix = suggest_metric(self.study.problem.name, name, known)
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
+
+    @functools.cached_property
+    def terms(self) -> list[Term]:
+        """The terms of the study's goal, if that is a weighted sum; raises `InputError`."""
+        choose = self.study.fields.choose
+        if choose is None:
+            return []
+
+        terms = []
+        for name in choose.weights:
+            series = self.series(name)
+            # The unit of a figure is unknown until some case has a value.
+            has_values = any(value is not None for value in series.values)
+            weight = self.study.threshold(choose.goal_key, name, series.unit) if has_values else 0.0
+            terms.append(Term(series, weight))
+        return terms
 
     def _may_still_get(self, name: str) -> bool:
         """Return whether a name is that of an item which the cases so far cannot rule out."""
@@ -415,6 +438,7 @@ class CaseTable:
             name, label, declared_unit, measure.sense, values, is_fixed=measure.is_fixed
         )
         if itemised := measure.itemised:
+            item = self.captions(itemised).get(item, item) if item else item
             return replace(series, label=itemised.label(item), if_zero=itemised.zero_clause(item))
 
         objective = next((each for each in self.objectives if each.name == name), None)

@@ -22,7 +22,8 @@ from planner.pictures.style import BLUE, GREY, RED, SHARE, canvas, short, text
 from planner.studies.definition.labels import capitalised
 from planner.studies.presentation.differences import difference_columns, reference_cases
 from planner.studies.presentation.entries import Entry, grouped
-from planner.studies.presentation.plots.metric import PlottedMetric, caveats
+from planner.studies.presentation.naming import named
+from planner.studies.presentation.plots.metric import PlottedMetric, caveats, why_no_value
 
 MOST_BARS = 16
 """The methods share this many bars, but each gets at least two."""
@@ -106,7 +107,8 @@ def _ties_by_method(metric: PlottedMetric, values: FloatArray) -> dict[str, list
     for (method,), entries in grouped(drawn, ["method"]).items():
         by_outcome: dict[str, Tie] = {}
         for entry in sorted(entries, key=lambda entry: -costs[entry.number]):
-            outcome = f"{values[entry.number]:.6g}" if entry.is_feasible else entry.status
+            value = values[entry.number]
+            outcome = why_no_value(entry) if np.isnan(value) else f"{value:.6g}"
             by_outcome.setdefault(outcome, []).append(entry)
         ties_by_method[method] = list(by_outcome.values())
     return ties_by_method
@@ -132,10 +134,19 @@ def _table_rows(
     rows = []
     for tie in ties:
         first = tie[0]
-        value = words(first.number) if first.is_feasible else first.status.replace("_", " ")
-        name = metric.table.name_of(first.number)
-        rows.append({"case": name, heading: value, "equal cases": text(len(tie))})
+        value = words(first.number)
+        if np.isnan(metric.values[first.number]):
+            value = why_no_value(first) or value
+        rows.append({"case": _name(metric, tie), heading: value, "equal cases": text(len(tie))})
     return rows
+
+
+def _name(metric: PlottedMetric, tie: Tie) -> str:
+    """Return the name of a tie: that of its first case, or of all if only the failure varies."""
+    table = metric.table
+    if len(table.axes) != 1 or not table.lists_failures(table.axes[0]):
+        return table.name_of(tie[0].number)
+    return named(table, [entry.number for entry in tie], table.axes)
 
 
 def _bars(

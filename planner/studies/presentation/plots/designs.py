@@ -76,6 +76,8 @@ def _bar_text(metric: PlottedMetric, seeds: Sequence[Entry], verdicts: Mapping[i
     mean = metric.spread(seeds).mean
     if np.isnan(mean) and not seeds[0].is_feasible:
         return seeds[0].status_words
+    if np.isnan(mean) and seeds[0].missed_requirement:
+        return seeds[0].missed_requirement
     verdict = verdicts.get(seeds[0].number)
     return f"{metric.text(mean)} ({verdict})" if verdict else metric.text(mean)
 

@@ -4,6 +4,7 @@ A cell is the mean over the seeds of a case. A cell without a plan shows its sta
 and a cross in a large one.
 """
 
+import textwrap
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -15,7 +16,7 @@ from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import BLUE, canvas, short
 from planner.studies.definition.labels import capitalised
 from planner.studies.presentation.entries import Entry, grouped
-from planner.studies.presentation.plots.metric import PlottedMetric
+from planner.studies.presentation.plots.metric import PlottedMetric, why_no_value
 
 MOST_CELLS = 400
 """A heat map with more rows or more columns than this is not drawn."""
@@ -51,7 +52,7 @@ def heat_map(metric: PlottedMetric, side_axes: Sequence[str], top_axis: str) -> 
         for (label,), seeds in grouped(entries, [top_axis]).items():
             mean = metric.spread(seeds).mean
             means[row, column_of[label]] = mean
-            if np.isnan(mean) and not seeds[0].is_feasible:
+            if np.isnan(mean) and why_no_value(seeds[0]):
                 empty_cells.append(EmptyCell(row, column_of[label], seeds[0]))
 
     # A plain number would be written with all its digits, but a prediction deserves only three.
@@ -89,7 +90,7 @@ def _mark_empty_cells(
 ) -> None:
     if row_count <= MAX_ROWS_WITH_TEXT and column_count <= MAX_COLUMNS_WITH_TEXT:
         for cell in cells:
-            status = cell.entry.status.replace("_", " ")
+            status = textwrap.fill(why_no_value(cell.entry), width=12, break_long_words=False)
             axes.text(cell.column, cell.row, status, ha="center", va="center", size=9)
         return
 

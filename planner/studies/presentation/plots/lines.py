@@ -1,12 +1,13 @@
 """The plot of a metric over a numeric axis of a study, with a line for each value of the others.
 
 A point is the mean over the seeds of a case, and a band shows their spread. A cross at the bottom
-marks a case without a plan. Dotted lines give the best baseline.
+marks a case without a plan that runs. Dotted lines give the best baseline.
 
 `x_axis` and `other_axes` name fields that the study varies.
 """
 
 from collections.abc import Sequence
+from itertools import cycle
 from typing import NamedTuple
 
 import numpy as np
@@ -37,6 +38,8 @@ class Curve(NamedTuple):
     mean: FloatArray
     low: FloatArray
     high: FloatArray
+    gaps: dict[str, list[float]]
+    """The x values without a mean, by the reason."""
 
 
 @guarded
@@ -92,11 +95,16 @@ def _curves(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> di
 
         # A point is (x, mean, low, high) over its seeds; the last three are NaN without a plan.
         points = []
+        gaps: dict[str, list[float]] = {}
         for seeds in grouped(drawn, [x_axis]).values():
-            points.append((x_by_case[seeds[0].number], *metric.spread(seeds)))
+            position = x_by_case[seeds[0].number]
+            spread = metric.spread(seeds)
+            points.append((position, *spread))
+            if np.isnan(spread.mean):
+                gaps.setdefault(seeds[0].missed_requirement or "no plan", []).append(position)
         name = table.name_of(entries[0].number, other_axes) if other_axes else ""
         x, mean, low, high = np.array(sorted(points), float).T
-        curves[name] = Curve(x, mean, low, high)
+        curves[name] = Curve(x, mean, low, high, gaps)
     return curves
 
 
@@ -124,12 +132,11 @@ def _draw_band_and_crosses(panel: Axes, curve: Curve, paint: str) -> None:
             curve.x, curve.low, curve.high, color=paint, alpha=0.2, lw=0, label=label
         )
 
-    without_plan = curve.x[np.isnan(curve.mean)]
-    if len(without_plan):
+    for (reason, positions), marker in zip(curve.gaps.items(), cycle("x+1")):
         # Under this transform, a height of 0 is the bottom of the panel, whatever the y scale.
-        bottom = np.zeros_like(without_plan)
-        (crosses,) = panel.plot(without_plan, bottom, "x", transform=panel.get_xaxis_transform())
-        crosses.set(color=paint, markeredgewidth=2, label="no plan", clip_on=False)
+        bottom = np.zeros(len(positions))
+        (crosses,) = panel.plot(positions, bottom, marker, transform=panel.get_xaxis_transform())
+        crosses.set(color=paint, markeredgewidth=2, label=reason, clip_on=False)
 
 
 def _draw_baseline(panel: Axes, curve: Curve, paint: str) -> None:

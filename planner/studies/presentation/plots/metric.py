@@ -1,7 +1,7 @@
 """A metric of a study as an array to plot, and the captions that all plots share.
 
-Only cases with a feasible plan have a value. The others are NaN, and each plot
-marks them in its own way.
+Only cases with a feasible plan have a value, and only those whose plan runs have a time. The others
+are NaN, and each plot marks them in its own way.
 """
 
 import math
@@ -13,11 +13,12 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.quantities import PERCENT
+from planner.models.base.quantities import DURATION, PERCENT
 from planner.models.base.readable import counted
 from planner.pictures import charts
 from planner.pictures.style import RED, short, text
-from planner.results.shown import measures_of
+from planner.results.shown import dimension_of, measures_of
+from planner.studies.definition.figures import FIGURE
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.proofs import UNPROVED, is_proved, method_changes
 from planner.studies.presentation.series import Series
@@ -56,6 +57,8 @@ class PlottedMetric:
             value if entry.is_feasible and isinstance(value, int | float) else None
             for entry, value in zip(table, series.values, strict=True)
         ]
+        for case in without_time(table, series):
+            values[case] = None
         unfinished = frozenset(entry.number for entry in table if not entry.is_finished)
         return cls(table, series, np.array(values, float), omitted=unfinished)
 
@@ -124,6 +127,23 @@ class PlottedMetric:
         is_mean = any(axis not in axes for axis in self.table.seed_axes)
         meaning = "the mean over a case's seeds" if is_mean else "a case"
         return f"Each {mark} is {meaning}{caveats(self.table)}."
+
+
+def without_time(table: CaseTable, series: Series) -> set[int]:
+    """Return the cases whose plan does not run, if the series is a time or stands for one."""
+    ranking_names = {FIGURE, table.performances.figure_name}
+    ranking_names |= {objective.name for objective in table.objectives}
+    if series.name not in ranking_names and dimension_of(series.unit) != DURATION:
+        return set()
+    fatal = table.study.problem.fatal_shortfalls
+    return {entry.number for entry in table if any(each.code in fatal for each in entry.warnings)}
+
+
+def why_no_value(entry: Entry) -> str:
+    """Return the words that stand in a plot in place of a case's value; empty if there are none."""
+    if entry.is_feasible:
+        return entry.missed_requirement or ""
+    return entry.status.replace("_", " ")
 
 
 def caveats(table: CaseTable) -> str:

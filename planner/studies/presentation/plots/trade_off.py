@@ -10,7 +10,7 @@ divide them into groups with a marker each.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -24,7 +24,8 @@ from planner.studies.definition.labels import capitalised
 from planner.studies.definition.values import magnitude
 from planner.studies.presentation.decision import Decision
 from planner.studies.presentation.limits import Limit
-from planner.studies.presentation.plots.metric import NARROW
+from planner.studies.presentation.naming import named
+from planner.studies.presentation.plots.metric import NARROW, without_time
 from planner.studies.presentation.series import Series
 
 HEIGHT = 2.6
@@ -55,10 +56,16 @@ def trade_off(decision: Decision) -> Picture | None:
 
     points = np.array([x.values, y.values], float).T  # [cases, 2]
     label_axis = _label_axis(decision)
-    groups, labels = _groups_and_labels(decision, label_axis)
+    timeless = without_time(table, x) | without_time(table, y)
+    idle = [each for each in decision.known if _has_any(decision, each, timeless)]
+    drawn = [choice for choice in decision.known if choice not in idle]
+    if not drawn:
+        return None
+    points[idle] = np.nan
+    groups, labels = _groups_and_labels(decision, drawn, label_axis)
     remarks = []
 
-    known_x, known_y = points[decision.known].T
+    known_x, known_y = points[drawn].T
     log_scales = "x" if _is_logarithmic(x, known_x) else ""
     if _is_logarithmic(y, known_y):
         log_scales += "y"
@@ -69,7 +76,7 @@ def trade_off(decision: Decision) -> Picture | None:
     for index, line in enumerate(panel.lines):
         line.set(linestyle="", marker=charts.MARKERS[index % len(charts.MARKERS)])
     if baseline := _baseline(decision, x):
-        baseline_x = np.array(baseline.values, float)[decision.known]
+        baseline_x = np.array(baseline.values, float)[drawn]
         panel.plot(baseline_x, known_y, "D", color=GREY, fillstyle="none", label=baseline.label)
 
     if (chosen := decision.chosen) is not None:
@@ -77,11 +84,12 @@ def trade_off(decision: Decision) -> Picture | None:
         if any(x.deviations(chosen)) or any(y.deviations(chosen)):
             remarks.append("The bars show the likely range of the chosen one.")
 
+    remarks += _mark_idle(panel, decision, idle)
     panel.margins(0.08, 0.12)
     if limit is not None:
         _draw_limit(panel, limit)
         remarks.append(f"Those in the shaded area do not {limit.text}.")
-        _cross_out_other_misses(panel, decision, limit, points)
+    _cross_out_other_misses(panel, decision, drawn, limit, points)
     # Only predictions have `errors`. Their error bar gives the scale, so they need no zero.
     if "y" not in log_scales and not y.errors:
         charts.from_zero(panel)
@@ -112,6 +120,26 @@ def _draw_chosen(panel: Axes, decision: Decision, chosen: int, x: Series) -> Non
         )
 
 
+def _has_any(decision: Decision, choice: int, cases: Collection[int]) -> bool:
+    return any(entry.number in cases for entry in decision.choices.members[choice])
+
+
+def _mark_idle(panel: Axes, decision: Decision, idle: Sequence[int]) -> list[str]:
+    """Mark the choices whose plan does not run at the panel's edge; return a remark on them."""
+    if not idle:
+        return []
+
+    goal = decision.goal
+    if not without_time(decision.cases, goal):  # They still have a height.
+        heights = [goal.values[choice] for choice in idle]
+        (crosses,) = panel.plot(
+            [1] * len(idle), heights, "X", transform=panel.get_yaxis_transform()
+        )
+        crosses.set(color=GREY, markersize=8, label="does not start", clip_on=False)
+    names = named(decision.cases, idle, decision.axes)
+    return [f"With {names}, the plan does not start, and so has no time."]
+
+
 def _is_logarithmic(series: Series, values: FloatArray) -> bool:
     # Where more is better, a logarithm would squeeze the cases that matter.
     return series.sense == "min" and bool(0 < LOG_RATIO * values.min() < values.max())
@@ -130,14 +158,14 @@ def _label_axis(decision: Decision) -> str:
 
 
 def _groups_and_labels(
-    decision: Decision, label_axis: str
+    decision: Decision, drawn: list[int], label_axis: str
 ) -> tuple[dict[str, list[int]], dict[int, str]]:
     """Return the choices by their entry in the legend, and the label of each."""
     table = decision.cases
     other_axes = [axis for axis in decision.axes if axis != label_axis]
     groups: dict[str, list[int]] = {}
     labels = {}
-    for choice in decision.known:
+    for choice in drawn:
         # Without other study axes, a value such as `64 H100` is split: its kind goes into the
         # legend, and its count labels the point. A quantity such as `64 GB`, which has a
         # `magnitude`, stays whole.
@@ -159,7 +187,7 @@ def _groups_and_labels(
 
     # Groups that would have to share colours are merged into one.
     if len(groups) > len(COLOURS):
-        groups = {"": decision.known}
+        groups = {"": drawn}
     return groups, labels
 
 
@@ -184,14 +212,15 @@ def _draw_limit(panel: Axes, limit: Limit) -> None:
 
 
 def _cross_out_other_misses(
-    panel: Axes, decision: Decision, drawn: Limit, points: FloatArray
+    panel: Axes, decision: Decision, drawn: Sequence[int], limit: Limit | None, points: FloatArray
 ) -> None:
     """Mark the choices outside the shade that cannot win, since they would seem to."""
-    unshaded = {tuple(points[choice]) for choice in decision.known if drawn.excess(choice) <= 0}
+    unshaded = {tuple(points[choice]) for choice in drawn if not limit or limit.excess(choice) <= 0}
     eligible = {tuple(points[choice]) for choice in decision.eligible}
     if missing := sorted(unshaded - eligible):
         x, y = np.transpose(missing)
-        panel.plot(x, y, "x", color=RED, markersize=8, label="misses another requirement")
+        label = "misses another requirement" if limit else "misses a requirement"
+        panel.plot(x, y, "x", color=RED, markersize=8, label=label)
 
 
 def _label_points(
@@ -204,25 +233,25 @@ def _label_points(
     """Label the points greedily; skip a label that could be read as that of another point."""
     # The group of the winner, or else of the choice closest to the limits, has priority.
     focus = decision.closest if decision.chosen is None else decision.chosen
-    focus_group = next(choices for choices in groups.values() if focus in choices)
+    focus_group = next((choices for choices in groups.values() if focus in choices), ())
 
     panel.autoscale_view()
     positions = (panel.transScale + panel.transLimits).transform(points)  # As shares of the panel.
     written: list[Bbox] = []
-    named = {decision.chosen}  # The legend names the winner.
-    for choice in (*focus_group, *decision.known):
+    labelled = {decision.chosen}  # The legend names the winner.
+    for choice in (*focus_group, *labels):
         # Points that touch get one label together.
         is_touching = (abs(positions - positions[choice]) < MARKER_SIZE).all(axis=1)
         touching = set(np.flatnonzero(is_touching).tolist())
-        if named & touching or not labels[choice]:
+        if labelled & touching or not labels[choice]:
             continue
 
-        others = [other for other in decision.known if labels[other] != labels[choice]]
+        others = [other for other in labels if labels[other] != labels[choice]]
         obstacles = [_box(positions[other], CLEARANCE) for other in set(others) - touching]
         obstacles += written
         if place := _free_place(positions[choice], labels[choice], obstacles):
             label, box = place
-            named.add(choice)
+            labelled.add(choice)
             written.append(box)
             x, y = box.get_points().mean(axis=0)
             text = panel.text(x, y, label, ha="center", va="center")
