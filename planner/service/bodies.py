@@ -77,6 +77,8 @@ class SolveBody(InstanceBody):
     """For a training job: set `search.simplest_within` to 2 %, as `planner train --simplest`."""
     form: Filled | None = None
     """The values of the form that made this request. They are only shown, never applied."""
+    form_changes: list[str] = Field(default=[])
+    """The further `path=value` texts that came with that form; likewise only shown."""
 
 
 class EvaluateBody(InstanceBody):
@@ -316,6 +318,8 @@ class View(Record):
     sidecars: list[str]
     assumptions: tuple[str, ...] = ()
     """What a predicted training step assumes about the hardware and the software."""
+    constraints: tuple[str, ...] = ()
+    """The limit of each of the user's constraints, with the plan's value."""
     answer: Answer | None = None
     """What `planner solve` prints."""
     export: tuple[str, str, bool] | None = None

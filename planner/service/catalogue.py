@@ -105,8 +105,8 @@ def examples(name: str) -> list[Example]:
     for example in (*shipped.examples(name), *shipped.examples(shipped.STUDIES)):
         text = example.path.read_text(encoding="utf-8")
         is_study = example.group == shipped.STUDIES
-        # The studies of all problems share a folder, and name instances as `../PROBLEM/FILE`.
-        if is_study and f"../{name}/" not in text:
+        # The studies of all problems share a folder. Their instance is a file there, or inline.
+        if is_study and not re.search(rf"\.\./{name}/|\bproblem: {name}\b", text):
             continue
 
         files = _named_files(example.path, is_study=is_study)

@@ -1,5 +1,6 @@
 """Validates a solve or a study without running it, and summarises what it holds."""
 
+import re
 from typing import Any
 
 from planner.catalog import names
@@ -19,12 +20,15 @@ from planner.studies.study import Study
 
 CHECKED_CASES = 300
 """The variants of a larger study are checked when it runs, where no request waits for that."""
+_RESULT_FORMAT = re.compile(r'"format"\s*:\s*"planner-result/')
 
 
 def check(body: SolveBody, settings: Settings) -> Checked:
     """Return every error of `body.instance`, which may hold an instance, a study or a result."""
     # What is recognised before an error occurs is reported with that error.
     recognised: dict[str, Any] = {}
+    if isinstance(body.instance, str) and _RESULT_FORMAT.search(body.instance):
+        recognised["kind"] = "result"  # Also if it is cut off, and cannot be parsed.
     try:
         document = document_of(body.instance, body.file_name, body.files)
         data = document.data if isinstance(document.data, dict) else {}

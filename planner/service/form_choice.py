@@ -15,9 +15,19 @@ from pydantic_core import PydanticCustomError
 from planner.loading.words import quote
 from planner.models.base.errors import refuse
 from planner.models.base.field_errors import fix_of
+from planner.service.bodies import Filled
 from planner.service.form_axes import axis_name
 from planner.service.forms import FormField, forms
+from planner.studies.definition.figures import WEIGHTED_SUM
 from planner.studies.definition.values import threshold
+
+_NEEDS = {
+    WEIGHTED_SUM: ("Price per switch", "Price per cable"),
+    "cost": ("Training tokens", "Price per GPU-hour"),
+    "duration": ("Training tokens",),
+    "gpu_hours": ("Training tokens",),
+}
+"""The optional fields without which no case has a value in a metric."""
 
 
 def choose_of(
@@ -30,16 +40,16 @@ def choose_of(
     fields = forms()[problem]
     choose: dict[str, Any] = {}
     for label, value in given.items():
-        if not varied:
+        if not axes:
             fix = "Give another field several values to choose from."
             raise refuse("axis-form", "there is only one case", fix, label)
 
         field = fields[label]
         if field.choices:
             choose |= _goal(value, label, fields, axes)
-        else:
-            _, side, metric = field.path.split(".")
-            choose.setdefault(side, {})[metric] = _checked_limit(value, label, field)
+        else:  # A limit, or a weight of the goal.
+            _, key, metric = field.path.split(".", maxsplit=2)
+            choose[key] = choose.get(key, {}) | {metric: _checked_number(value, label, field)}
 
     adverse = [label for label in varied if fields[label].is_adverse]
     if choose and adverse:
@@ -48,11 +58,11 @@ def choose_of(
 
 
 def _goal(
-    goal: dict[str, str], label: str, fields: Collection[str], axes: Collection[str]
-) -> dict[str, str]:
+    goal: dict[str, Any], label: str, fields: Collection[str], axes: Collection[str]
+) -> dict[str, Any]:
     """Return a goal such as `{minimise: Nodes}` with an axis in place of a field's label."""
     ((direction, name),) = goal.items()
-    if name in fields:
+    if isinstance(name, str) and name in fields:
         name = _own_axis(name, axes, blamed=label)
     return {direction: name}
 
@@ -66,10 +76,25 @@ def _own_axis(label: str, axes: Collection[str], blamed: str) -> str:
     return axis_name(label)
 
 
-def _checked_limit(value: Any, label: str, field: FormField) -> Any:
-    """Return a valid limit as it is; a study would check that of a figure only after solving."""
+def _checked_number(value: Any, label: str, field: FormField) -> Any:
+    """Return a valid limit or price as it is; a study checks some limits only after solving."""
     try:
-        threshold(value, field.unit)
+        number = threshold(value, field.unit)
     except PydanticCustomError as error:
         raise refuse(error.type, error.message(), fix_of(error), label) from None
+    if number < 0:
+        raise refuse("out-of-range", f"{quote(value)} is negative", "Give at least 0.", label)
     return value
+
+
+def check_needs(filled: Filled, choose: Mapping[str, Any]) -> None:
+    """Refuse a goal or a limit for whose metric a field is empty; raises `InputError`."""
+    goal = choose.get("minimise")
+    if isinstance(goal, dict):
+        goal = WEIGHTED_SUM
+
+    for metric in (goal, *choose.get("at_most", ())):
+        for label in _NEEDS.get(metric or "", ()):
+            if "" in filled.get(label, [""]):
+                fix = "Fill it in, or change them."
+                raise refuse("missing-key", "the goal or a limit needs this value", fix, label)

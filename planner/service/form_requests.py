@@ -10,8 +10,11 @@ are visible only with certain values of earlier ones.
 
 import math
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from typing import Any
+
+from pydantic import Field
 
 from planner.api.training.purchase import study_text
 from planner.formats.yaml_writer import instance_text
@@ -23,10 +26,12 @@ from planner.loading.words import quote, suggest
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.record import Record
 from planner.service.bodies import Files, Filled, InstanceBody, SolveBody, UploadBody
-from planner.service.form_axes import axes_of
-from planner.service.form_choice import choose_of
-from planner.service.form_training import TRAINING, arguments, form_fix, training_data
-from planner.service.forms import Case, FormField, cases_of, example, forms, visible
+from planner.service.form_axes import axes_of, axis_name
+from planner.service.form_choice import check_needs, choose_of
+from planner.service.form_errors import form_error
+from planner.service.form_training import TRAINING, arguments, training_data
+from planner.service.form_workloads import with_derived_values
+from planner.service.forms import Case, FormField, cases_of, example, forms, is_hidden, visible
 from planner.service.intake import StudyBody, load
 from planner.service.training import sizing_request
 from planner.service.training_bodies import ShortText
@@ -34,10 +39,15 @@ from planner.studies.definition.values import expand_range
 
 MAX_CASES = 100
 """The most cases of one form; every case is loaded while the request waits."""
-_RAILS = "cluster.fabrics.eth.rails"
-_NICS = "cluster.pools[0].nics[0].count"
 _SUBJECTS = ("Model", "Operation", "Algorithm", "Network")
 """A job is named after the first of these fields that its form has."""
+
+
+class EarlierForm(Record):
+    """The `form` and the `form_changes` of a job whose form is being edited."""
+
+    form: Filled
+    form_changes: list[str]
 
 
 class FormBody(UploadBody):
@@ -45,6 +55,10 @@ class FormBody(UploadBody):
 
     values: dict[str, list[ShortText] | dict[str, ShortText]]
     """By label: one or more values, or a range as in a study. Other fields keep their defaults."""
+    changes: list[str] = Field(default=[])
+    """`path=value` texts as for `--set`, for what the form has no field for."""
+    earlier: EarlierForm | None = None
+    """Its changes are kept too, except where an edited field now sets another value."""
 
 
 class Posed(Record):
@@ -59,40 +73,82 @@ def posed(problem: str, body: FormBody) -> Posed:
     filled = _distinct_values(problem, body)
     varied = [label for label, values in filled.items() if len(values) > 1]
     cases = cases_of(filled)
-    if varied and any(_is_sizing(problem, case, body.files) for case in cases):
+    is_sizing = any(_is_sizing(problem, case, body.files) for case in cases)
+    if is_sizing and varied:
         fix = "Give one value, or plan for your GPUs."
         raise refuse("axis-form", "a sizing varies only the GPUs", fix, varied[0])
+    changes = _all_changes(problem, cases, body)
+    if is_sizing and changes:
+        fix = f"Solve without {quote(changes[0])} first."
+        raise refuse("axis-form", "a sizing takes only the fields of the form", fix, "Question")
+    body = body.model_copy(update={"changes": changes})
 
-    built = _build_cases(problem, cases, varied, body.files)
+    given = _single_values(problem, filled, lambda field: field.decides)
+    scenarios = _single_values(problem, filled, lambda field: field.is_scenario)
+    built = _build_cases(problem, cases, varied, body)
     first, notes = built[0]
     axes = axes_of(varied, cases, [data for data, _ in built])
-    choose = choose_of(problem, _goal_and_limits(problem, filled), varied, axes)
+    name = f"Comparison by {' and '.join([*axes, *map(axis_name, scenarios)])}"
+    for label, scenario in scenarios.items():
+        axes[forms()[problem][label].path.removeprefix("axes.")] = {"scenario": scenario}
+
+    choose = choose_of(problem, given, varied, axes)
+    check_needs(filled, choose)
     if isinstance(first, StudyBody):  # A sizing.
         return Posed(request=first.model_copy(update={"form": filled}))
-    if not varied:
-        return Posed(request=SolveBody(instance=instance_text(first), form=filled), notes=notes)
+    if not axes:
+        solve = SolveBody(instance=instance_text(first), form=filled, form_changes=body.changes)
+        return Posed(request=solve, notes=notes)
 
-    name = f"Comparison by {' and '.join(axes)}"
     study = {"study": 1, "name": name, "instance": first, "axes": axes}
     if choose:
         study["choose"] = choose
-    return Posed(request=StudyBody(study=study_text(study), form=filled))
+    return Posed(request=StudyBody(study=study_text(study), form=filled, form_changes=body.changes))
 
 
 def _is_sizing(problem: str, case: Case, files: Files) -> bool:
     return bool(_values_by_path(problem, case, files).get("is_sizing"))
 
 
-def _goal_and_limits(problem: str, filled: Filled) -> dict[str, Any]:
-    """Return the values of the filled fields that decide among the cases, by label."""
+def _all_changes(problem: str, cases: list[Case], body: FormBody) -> list[str]:
+    """Return the changes of a request, after those of its earlier job that hide no edited field."""
+    if body.earlier is None or not body.earlier.form_changes:
+        return body.changes
+
+    unchanged = FormBody(values={}, files=body.files)
+    instances = []
+    for case in (*cases_of(body.earlier.form)[:1], *cases):
+        with suppress(InputError):  # It is reported when the case is built with its changes.
+            data, _ = _build(problem, case, unchanged)
+            instances.append(data)
+
+    new_paths = [path for path, _ in parse_overrides(body.changes)]
+    kept = []
+    for change in body.earlier.form_changes:
+        ((path, _),) = parse_overrides([change])
+        is_edited = any(at(data, path) != at(instances[0], path) for data in instances)
+        if not is_edited and path not in new_paths:
+            kept.append(change)
+    return [*kept, *body.changes]
+
+
+def _single_values(
+    problem: str, filled: Filled, is_wanted: Callable[[FormField], bool]
+) -> dict[str, Any]:
+    """Return the values of some filled fields that belong to the study as a whole, by label."""
     given = {}
     for label, field in forms()[problem].items():
-        if not field.decides or label not in filled:
+        if not is_wanted(field) or label not in filled:
             continue
 
         text, *others = filled[label]
         if others:
-            raise refuse("axis-form", "a goal or a limit cannot vary", "Give one value.", label)
+            raise refuse("axis-form", "this field cannot vary", "Give one value.", label)
+        unless = field.choices_unless.get(text, {})
+        if all(is_hidden(unless, visible(problem, case)) for case in cases_of(filled)):
+            message = f"{quote(text)} does not apply with this {quote(next(iter(unless)))}"
+            raise refuse("choice-unsupported", message, "Choose another.", label)
+
         value = _read_field(field, label, text, files={})
         if value not in (None, ""):
             given[label] = value
@@ -127,7 +183,7 @@ def _values_by_path(problem: str, case: Case, files: Files) -> dict[str, Any]:
     values = {}
     for label, text in visible(problem, case).items():
         field = forms()[problem][label]
-        if field.decides:
+        if field.decides or field.is_scenario:
             continue
 
         value = _read_field(field, label, text, files)
@@ -151,6 +207,10 @@ def _read_field(field: FormField, label: str, text: str, files: Files) -> Any:
     may_be_empty = bool(field.blank)  # Only an optional field has this placeholder text.
     if not text and not may_be_empty:
         raise refuse("missing-key", "there is no value", f"Try `{field.value}`.", label)
+    if field.is_count and not (text.isdecimal() and int(text) > 0):
+        raise refuse(
+            "out-of-range", f"{quote(text)} is not a positive integer", "Give at least 1.", label
+        )
 
     if field.path.endswith("sequence") and re.fullmatch(r"\d{1,6}[kK]", text):
         text = str(1024 * int(text[:-1]))  # As in "a 4k context".
@@ -161,24 +221,25 @@ def _read_field(field: FormField, label: str, text: str, files: Files) -> Any:
     return choices.get(text, text)  # The loader reads other texts, such as `400 Gbit/s`.
 
 
-def _build(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]]:
+def _build(problem: str, case: Case, body: FormBody) -> tuple[Any, tuple[str, ...]]:
     """Return the valid data of a case's instance, or the request for a sizing; and notes."""
-    values = _values_by_path(problem, case, files)
+    values = _values_by_path(problem, case, body.files)
     if values.get("is_sizing"):
-        return sizing_request(arguments(values, files)), ()
-    if _RAILS in values:  # The form offers either no rails, or as many as a node has NICs.
-        values[_RAILS] = {"count": values[_NICS]}
+        return sizing_request(arguments(values, body.files)), ()
 
     if problem == TRAINING:
-        data, notes = training_data(values, files)
+        data, notes = training_data(values, body.files)
+        data = override(data, body.changes)
         load(InstanceBody(instance=data))  # Validates the data.
         return data, notes
 
     # Other forms start from the problem's example instance, and replace values in it.
-    data = override(example(problem), values)
+    values = with_derived_values(values)
+    data = override(override(example(problem), values), body.changes)
     fields = visible(problem, case)
     data["name"] = next(fields[label] for label in _SUBJECTS if label in fields)
-    return _without_unused_fields(data, set_by_user=values), ()
+    changed = [change.partition("=")[0] for change in body.changes]
+    return _without_unused_fields(data, set_by_user=[*values, *changed]), ()
 
 
 def _without_unused_fields(data: Any, set_by_user: Collection[str]) -> Any:
@@ -196,47 +257,25 @@ def _without_unused_fields(data: Any, set_by_user: Collection[str]) -> Any:
 
 
 def _build_cases(
-    problem: str, cases: list[Case], varied: list[str], files: Files
+    problem: str, cases: list[Case], varied: list[str], body: FormBody
 ) -> list[tuple[Any, tuple[str, ...]]]:
     """Return what `_build` does for each case, or raise the first error."""
     built = []
     failures = []
     for case in cases:
         try:
-            built.append(_build(problem, case, files))
+            built.append(_build(problem, case, body))
         except InputError as error:
             failures.append((case, error.findings[0]))
     if not failures:
         return built
 
-    case, finding = failures[0]
-    label = _label_to_blame(finding, problem, visible(problem, case), files)
-    fix = form_fix(finding.fix)
-    if built and label not in varied:
-        # All cases share the field, so a value that suits this one may break the others.
-        values = " or ".join(f"{quote(case[name])} from {quote(name)}" for name in varied)
-        fix = f"Remove {values}. For that case alone: {fix}"
-    raise refuse(finding.code, finding.message, fix, label)
-
-
-def _label_to_blame(finding: Finding, problem: str, case: Case, files: Files) -> str:
-    """Return the label of the field that causes an error, or "" if none is found."""
-    fields = forms()[problem]
-    for label in case:
-        if finding.path in (label, fields[label].path):
-            return label
-
-    # The error names no field. Reset one edited field at a time, until the error disappears.
-    # Resetting a switch also drops the fields that depend on it, so switches are tried last.
-    switches = {label for field in fields.values() for label in field.unless}
-    for label in sorted(reversed(case), key=switches.__contains__):
-        default = fields[label].value
-        if case[label] == default:
-            continue
+    def findings_of(case: Case) -> Sequence[Finding]:
         try:
-            _build(problem, case | {label: default}, files)
+            _build(problem, case, body)
         except InputError as error:
-            if finding in error.findings:
-                continue
-        return label
-    return ""
+            return error.findings
+        return ()
+
+    case, finding = failures[0]
+    raise form_error(problem, case, finding, varied if built else [], findings_of)

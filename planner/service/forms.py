@@ -35,7 +35,7 @@ class FormField(Record):
     """A field of a form."""
 
     path: str
-    """What it sets in the problem's example, as in `--set`; or in the `choose` of a study."""
+    """What it sets in the problem's example, as in `--set`; or a study's `choose` or `axes`."""
     value: str
     """What it starts with: unless declared, the first choice or the example's value."""
     choices: dict[str, Any] = Field(default={})
@@ -45,6 +45,16 @@ class FormField(Record):
     """The placeholder of a field that may stay empty."""
     unless: dict[str, list[str]] = Field(default={})
     """It is hidden if one of these earlier fields is hidden, or has one of these values."""
+    choices_unless: dict[str, dict[str, list[str]]] = Field(default={})
+    """For some choices, when they are not offered, as in `unless`."""
+    captions: dict[str, str] = Field(default={})
+    """What the page shows beside some choices."""
+    aliases: list[str] = Field(default=[])
+    """Other paths by which answers and errors name it."""
+    alias_values: dict[str, float] = Field(default={})
+    """For some choices, about the number that an alias has instead."""
+    is_count: bool = False
+    """Whether it takes only a positive integer, although the instance allows more."""
     # Whether the page shows the field only once the user unfolds the further settings.
     is_folded: bool = False
     takes_file: bool = False
@@ -58,6 +68,11 @@ class FormField(Record):
     def decides(self) -> bool:
         """Whether it is the goal or a limit of a study, and so no part of an instance."""
         return self.path.startswith("choose")
+
+    @property
+    def is_scenario(self) -> bool:
+        """Whether its choices are scenarios, which add an axis to a study."""
+        return self.path.startswith("axes.")
 
 
 def example(problem: str) -> dict[str, Any]:
@@ -108,7 +123,10 @@ def _field(
     """Return a field of `forms.yaml` with its initial value and all its choices."""
     keys = dict(declaration)
     choices = keys.pop("choices", {})
-    catalog_names = catalogs.get(keys.pop("catalog", ""), ())
+    catalog_name = keys.pop("catalog", "")
+    catalog_names = catalogs.get(catalog_name, [])
+    if catalog_name == "clusters":
+        keys["captions"] = {name: _node_of(name) for name in catalog_names}
 
     if choices:
         initial_value = next(iter(choices))
@@ -119,6 +137,12 @@ def _field(
     keys.setdefault("value", initial_value)
 
     return FormField(**keys, choices=choices | {name: name for name in catalog_names})
+
+
+def _node_of(cluster: str) -> str:
+    """Return the GPUs in a node of a catalog's cluster, as in `8 x H100-80G`."""
+    entry = table("clusters")[cluster]
+    return f"{entry['pool']['gpus_per_node']} x {entry['gpu']}"
 
 
 def cases_of(filled: Filled) -> list[Case]:
@@ -140,14 +164,14 @@ def visible(problem: str, case: Mapping[str, str]) -> Case:
     """Return the values of the fields that apply to a case, with defaults for those it lacks."""
     shown: Case = {}
     for label, field in forms()[problem].items():
-        # `unless` maps the label of an earlier field to those of its values that hide this one.
-        is_hidden = any(
-            earlier not in shown or shown[earlier] in hiding_values
-            for earlier, hiding_values in field.unless.items()
-        )
-        if not is_hidden:
+        if not is_hidden(field.unless, shown):
             shown[label] = case.get(label, field.value)
     return shown
+
+
+def is_hidden(unless: Mapping[str, list[str]], shown: Case) -> bool:
+    """Return whether a field in `unless` is not shown, or has one of the values listed for it."""
+    return any(label not in shown or shown[label] in hiding for label, hiding in unless.items())
 
 
 def edits(problem: str, filled: Filled) -> dict[str, str]:

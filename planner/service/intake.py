@@ -74,6 +74,8 @@ class StudyBody(Body):
     """Id of an earlier study. Its cases are kept, so only new, changed or unfinished ones run."""
     form: Filled | None = None
     """The values of the form that made this request. They are only shown, never applied."""
+    form_changes: list[str] = Field(default=[])
+    """The further `path=value` texts that came with that form; likewise only shown."""
 
 
 def changes_of(body: InstanceBody, data: Any) -> list[Override]:

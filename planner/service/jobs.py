@@ -178,10 +178,12 @@ class Jobs:
         fix = "It may have been deleted, or made room for others."
         raise Refusal(404, "not-found", detail, fix)
 
-    def newest(self, kind: Kind, before: str | None, limit: int) -> list[Job]:
+    def newest(
+        self, kind: Kind, before: str | None, limit: int, *, only_pinned: bool = False
+    ) -> list[Job]:
         """Return jobs that are older than the one with the id `before`."""
-        where = "kind = ? AND id < ? ORDER BY id DESC LIMIT ?"
-        return self._jobs(where, kind, before or _AFTER_ALL_IDS, limit)
+        where = "kind = ? AND id < ? AND pinned >= ? ORDER BY id DESC LIMIT ?"
+        return self._jobs(where, kind, before or _AFTER_ALL_IDS, only_pinned, limit)
 
     def unfinished(self) -> list[Job]:
         """Return the jobs that have not ended, the oldest first."""

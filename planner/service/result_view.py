@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from planner.api.advice import skip_advice
 from planner.api.answer import answer_of
-from planner.api.explain import explain
+from planner.api.explain import explain, rule_texts
 from planner.catalog import get
 from planner.formats.applicable import main_export
 from planner.loading import override
@@ -67,6 +67,7 @@ def view(solved: Solved, with_advice: bool = True) -> View:
         seconds=seconds,
         notes=result.provenance.notes,
         assumptions=_assumptions(result),
+        constraints=tuple(rule_texts(result, instance_of(result))),
         bound=bound,
         bound_scope=result.bound_scope,
         gap=None if result.gap is None else shown.percent(result.gap),

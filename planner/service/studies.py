@@ -31,6 +31,7 @@ from planner.solvers import resources
 from planner.solvers.contract import Run
 from planner.studies import present
 from planner.studies.definition.fields import Fields
+from planner.studies.definition.labels import scenario_axes
 from planner.studies.presentation import layout, views
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.headline import headline
@@ -299,9 +300,10 @@ def case(studied: Studied, number: int) -> Adopted | None:
     # Uploads are passed on if the instance reads data files (side-cars), or comes from a web form.
     needs_files = base.sidecars or body.form
 
-    # The form is filled in with this case's values. A sizing's cases come from its search instead.
+    # The form is filled in with this case's values. It has none for a size that a search has found,
+    # or for a failure that a scenario has generated.
     form = None
-    if body.form and not body.sizing:
+    if body.form and not body.sizing and not scenario_axes(study_run.study):
         form = form_of_case(result.problem, body.form, number)
 
     # A study's options cover all its methods; keep those that this one has used.
@@ -314,6 +316,7 @@ def case(studied: Studied, number: int) -> Adopted | None:
         changes=[f"{format_path(path)}={text_of(value)}" for path, value in changes],
         files=body.files if needs_files else {},
         form=form,
+        form_changes=body.form_changes if form else [],
         method=definition.method,
         time_limit=None if study_run.study._has_default_time else row.time_limit,
         gap=fields.limits.gap,

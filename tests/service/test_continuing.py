@@ -4,12 +4,13 @@ The method `moody` logs each call by the first of the numbers. With `WAITS` or `
 waits while a file exists, so that the tests decide in which case a job is stopped.
 """
 
+import csv
 import json
 import shutil
 from pathlib import Path
 
 import pytest
-from browsing import click, see
+from browsing import click, saved, see
 from serving import eventually, refused, served
 
 from planner.service.solves import pack_incumbent
@@ -105,6 +106,31 @@ def test_a_stopped_study_continues_on_the_page_after_a_restart(
         assert table_of(client, continued) == table_of(client, undisturbed)
         assert headline == client.ended(undisturbed)["headline"]
         assert client.ended(stopped)["cases"]["done"] == 2
+
+
+@pytest.mark.exhaustive
+def test_a_stopped_study_claims_nothing_of_its_last_case_and_runs_afresh_if_deleted(
+    page, tab, client, tmp_path, study_of, hold, calls
+):
+    stopped = client.start("studies", **study_of(1, WAITS, 4, choose={"minimise": "numbers[0]"}))
+    visit(page, client, stopped)
+    eventually(lambda: WAITS in calls())
+    click(page, "Stop and keep the cases so far")
+    assert "of the finished cases" in see(page, ".answer h2:has-text('Use')")
+
+    file = saved(page, "text=Download the table", tmp_path)
+    finished, *others = csv.DictReader(file.read_text().splitlines())
+    assert [row["verdict"] for row in others] == ["unfinished", "not run"]
+    assert float(finished["figure"]) == 1 + 50
+    assert {row[name] for row in others for name in ("figure", "bound", "gap")} == {""}
+
+    see(page, "figure svg")
+    hold.unlink()
+    assert client.delete(stopped).is_success
+    click(page, "Continue")
+    assert client.ended(next_job(page, stopped))["cases"]["done"] == 3
+    assert see(page, ".warning") == "The earlier study has been deleted, so this one runs afresh."
+    assert "422" in tab.messages.pop()
 
 
 @pytest.mark.exhaustive

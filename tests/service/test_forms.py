@@ -6,9 +6,10 @@ import pytest
 import yaml
 
 import planner as pl
+from planner.api.training.question import job_fields, question
 from planner.models.base.errors import InputError
 from planner.models.base.measures import unit_name
-from planner.service.form_requests import FormBody, posed
+from planner.service.form_requests import EarlierForm, FormBody, posed
 from planner.service.forms import example, form_of_case, forms, visible
 from planner.service.intake import load, study_of
 from planner.service.settings import Settings
@@ -18,6 +19,8 @@ FLOWS, TRAINING, SHARDING, EXPERTS, GOSSIP, QUANTUM = forms()
 SIZING = {"Question": "Which GPUs, how many?"}
 TWO_TYPES = {"Second GPU type": "A100-80G"}
 SPINES = {"Spines": ["4", "8"]}
+TWO_JOBS = {"Second job": "All-to-all"}
+TWO_SIZES = {"GPU count": ["8", "16"]}
 TWINS = ("llama-13b", "lumi", "aws_p5", "azure_nd_h100_v5")
 """They have the figures of an example's model or cluster."""
 REQUEST_LENGTH = {"Request length": "128"}
@@ -36,7 +39,8 @@ def request(problem, values):
 
 def fields_of(problem):
     """Return the fields that edit the instance."""
-    return {label: field for label, field in forms()[problem].items() if not field.decides}
+    fields = forms()[problem].items()
+    return {label: each for label, each in fields if not (each.decides or each.is_scenario)}
 
 
 def content(instance):
@@ -186,6 +190,21 @@ def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem)
         (FLOWS, SPINES | {"Bus bandwidth at least": "200 ms"}, "Bus bandwidth at least"),
         (FLOWS, SPINES | {"Cables at most": "1,024"}, "Cables at most"),
         (SHARDING, {"Sequence length": ["512", "1024"], "Goal": "Fewest nodes"}, "Goal"),
+        (FLOWS, {"Servers": "-3"}, "Servers"),
+        (FLOWS, SPINES | {"Total time at most": "-1 ms"}, "Total time at most"),
+        (FLOWS, TWO_JOBS | {"Servers of second job": "15"}, "Servers of second job"),
+        (FLOWS, TWO_JOBS | {"Servers of second job": "1"}, "Servers of second job"),
+        (FLOWS, TWO_JOBS | {"Buffer size of second job": "1"}, "Buffer size of second job"),
+        (FLOWS, TWO_JOBS | {"Buffer size": "big"}, "Buffer size"),
+        (FLOWS, SPINES | TWO_JOBS | {"Goal": "Highest bus bandwidth"}, "Goal"),
+        (FLOWS, SPINES | {"Goal": "Lowest price", "Price per switch": "1"}, "Price per cable"),
+        (EXPERTS, {"Requests": "2000"}, "Request length"),
+        (TRAINING, TWO_SIZES | {"Duration at most": "3 d"}, "Training tokens"),
+        (
+            TRAINING,
+            TWO_SIZES | {"Goal": "Lowest cost", "Training tokens": "1B"},
+            "Price per GPU-hour",
+        ),
     ],
 )
 def test_one_error_names_its_field(problem, values, label):
@@ -270,6 +289,78 @@ def test_an_error_of_one_case_names_the_value_to_remove():
     assert "Remove" not in str(every_case.value)
 
 
+@pytest.mark.parametrize("servers", ["-3", "0"])
+def test_the_fix_of_a_count_gives_its_true_minimum(servers):
+    with pytest.raises(InputError, match="Give at least 1"):
+        request(FLOWS, {"Servers": servers})
+
+
+def test_a_second_job_takes_the_nics_of_the_last_servers():
+    values = TWO_JOBS | {"NICs per server": "4", "Servers of second job": "6"}
+    first, second = load(request(FLOWS, values))[0].workload.jobs
+    assert (first.collective.offset, first.collective.ranks) == (0, 40)
+    assert (second.collective.offset, second.collective.ranks) == (40, 24)
+    assert (first.collective.operation, second.collective.operation) == ("all_reduce", "all_to_all")
+
+
+def test_a_change_stays_until_an_edited_field_sets_its_value():
+    changes = ["job.global_batch=256", "search.simplest_within=2%"]
+    earlier = EarlierForm(form={"GPU count": ["8"]}, form_changes=changes)
+
+    def kept(values, new=()):
+        body = FormBody(values=values, changes=list(new), earlier=earlier)
+        return posed(TRAINING, body).request.form_changes
+
+    assert kept({"GPU count": ["16"]}) == changes
+    assert kept({"Global batch size": ["128"]}) == changes[1:]
+    assert kept({}, ["job.global_batch=64"]) == [changes[1], "job.global_batch=64"]
+    with pytest.raises(InputError, match="a sizing takes only"):
+        kept({"Question": [SIZING["Question"]]})
+
+
+def in_a_file(problem, **changes):
+    paths = {path.replace("__", "."): value for path, value in changes.items()}
+    return content(pl.load(example(problem), overrides=paths))
+
+
+@pytest.mark.parametrize("cluster", ["dgx_h100", "dgx_h200"])
+@pytest.mark.parametrize("model", ["qwen3-30b", "deepseek-v3"])
+def test_a_decoding_server_has_the_pass_of_its_requests(model, cluster):
+    values = {"Model": model, "Cluster": cluster, "Requests": "2000", "Request length": "8000"}
+    common = {"model__base": model, "cluster__base": cluster}
+    common |= {"workload__requests": 2000, "workload__context": 8000}
+    assert asked(EXPERTS, values) == in_a_file(EXPERTS, **common)
+
+    values["Phase"] = "Decoding alone"
+    common["workload__phase"] = "decode"
+    for typed, tokens in (("", 2000), ("512", 512)):
+        instance = load(request(EXPERTS, values | {"Tokens per pass": typed}))[0]
+        assert instance.view.fields.workload.tokens_per_pass == tokens
+    assert asked(EXPERTS, values) == in_a_file(EXPERTS, workload__tokens_per_pass=None, **common)
+
+
+@pytest.mark.exhaustive
+def test_every_model_and_cluster_of_a_form_gives_the_instance_of_a_file():
+    fields = [(SHARDING, "Model"), (SHARDING, "Cluster"), (EXPERTS, "Model"), (EXPERTS, "Cluster")]
+    for problem, label in fields:
+        field = forms()[problem][label]
+        for name in field.choices:
+            try:
+                expected = in_a_file(problem, **{field.path: name})
+            except InputError:
+                continue
+            assert asked(problem, {label: name}) == expected, name
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("gpu", ["V100-32G", "A100-80G", "B200-180G", "MI300X-192G", "RTX-4090"])
+@pytest.mark.parametrize("model", ["llama-3-8b", "mixtral-8x7b", "deepseek-v3"])
+def test_the_training_form_asks_what_the_command_does(model, gpu):
+    job = job_fields(batch=512, sequence=4096)
+    expected = question(model, f"{gpu}:16", cluster=None, job=job, overrides=()).instance()
+    assert asked(TRAINING, {"Model": model, "GPU type": gpu}) == content(expected)
+
+
 def test_a_goal_takes_the_worst_of_the_failed_links():
     values = SPINES | {"Failed links": ["None", "One"]}
     assert "choose" not in yaml.safe_load(request(FLOWS, values).study)
@@ -317,7 +408,7 @@ def test_goals_and_limits_have_the_labels_and_units_of_the_table(tmp_path, probl
         problem, {label: value for label, value in values.items() if isinstance(value, str)}
     )
 
-    for label in shown.keys() - fields_of(problem).keys() - {"Goal"}:
+    for label in shown.keys() - fields_of(problem).keys() - {"Goal", "Fibre cuts"}:
         _, side, metric = fields[label].path.split(".")
         series = table.compared_series(metric)
         assert label.lower() == f"{series.label} {side.replace('_', ' ')}".lower()
@@ -326,7 +417,7 @@ def test_goals_and_limits_have_the_labels_and_units_of_the_table(tmp_path, probl
 
     for text, goal in list(fields["Goal"].choices.items())[1:]:
         (name,) = goal.values()
-        if name in fields and name not in shown:
+        if isinstance(name, dict) or (name in fields and name not in shown):
             continue
         choose = yaml.safe_load(request(problem, values | {"Goal": text}).study)["choose"]
         series = table.compared_series(*choose.values())

@@ -86,8 +86,11 @@ def _syntax_error(error: json.JSONDecodeError, text: str) -> Finding:
     if not character.isascii() and unicodedata.name(character, "").endswith("QUOTATION MARK"):
         message = f"the quotation mark `{character}` is not a straight one"
         fix = 'Write `"`.'
+    elif text.strip() and (error.msg.startswith("Unterminated") or not text[error.pos :].strip()):
+        message = "the file ends too early"
+        fix = "Copy or download it again, or close its open quotes and brackets."
     else:
-        message = error.msg[:1].lower() + error.msg[1:]
+        message = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
         fix = (
             "JSON needs double quotes and allows no comments or trailing commas; YAML "
             "(`.yaml`) is more lenient."

@@ -5,6 +5,7 @@ Lines break between words, but never between a number and its unit.
 
 import re
 import textwrap
+import unicodedata
 
 _BEFORE_UNIT = re.compile(r"(?<![\w.])(\d+(?:[.,]\d+)*(?:e[-+]?\d+)?) (?=[A-Za-z%])")
 """A number and the space between it and a following unit or word, as in `1.5e-3 s`."""
@@ -71,7 +72,13 @@ def text_width(text: str) -> int:
 
 def plain(text: str) -> str:
     """Return text without control characters, which a file could hold to deceive a terminal."""
-    return "".join(character if character.isprintable() else "?" for character in text)
+    return "".join(map(_plain_character, text))
+
+
+def _plain_character(character: str) -> str:
+    if character.isprintable():
+        return character
+    return " " if unicodedata.category(character) == "Zs" else "?"  # Such as a no-break space.
 
 
 def fitted(line: str, width: int, indent: int = 0) -> str:

@@ -36,10 +36,13 @@ def router_of(kind: Kind) -> APIRouter:
 
     @router.get("")
     def newest(
-        service: Served, before: str = "", limit: Annotated[int, Query(ge=1, le=500)] = 50
+        service: Served,
+        before: str = "",
+        limit: Annotated[int, Query(ge=1, le=500)] = 50,
+        only_pinned: bool = False,
     ) -> list[Job]:
         """List jobs, the newest first; `before` is the last id of the page before."""
-        return service.jobs.newest(kind, before, limit)
+        return service.jobs.newest(kind, before, limit, only_pinned=only_pinned)
 
     @router.get("/{id}")
     async def job(service: Served, id: str) -> Job:

@@ -70,7 +70,7 @@ async def start(
         problem=checked.problem,
         name=checked.name,
         user=user,
-        changes=listed_changes(checked.problem or "", body.form, body.changes),
+        changes=listed_changes(checked.problem or "", body, body.changes),
         time_limit=intake.time_limit(body, service.settings),
     )
     previous = None if body.previous is None else _previous(service, body.previous, job.problem)
@@ -190,7 +190,7 @@ def adopt(service: Service, user: str | None, found: solves.Adopted, key: str | 
         problem=found.row.problem,
         name=found.name,
         user=user,
-        changes=listed_changes(found.row.problem, found.body.form, found.body.changes),
+        changes=listed_changes(found.row.problem, found.body, found.body.changes),
         ended=time.time(),
         time_limit=found.row.time_limit or None,
         **solved_fields(found.row, found.headline),
@@ -205,15 +205,16 @@ def _solved(service: Service, identity: str) -> solves.Solved:
 
 
 def listed_changes(
-    problem: str, form: bodies.Filled | None, changes: dict[str, Any] | Sequence[str] = ()
+    problem: str, body: SolveBody | intake.StudyBody, changes: dict[str, Any] | Sequence[str] = ()
 ) -> list[str]:
     """Return the first changes in short, to tell jobs of one name apart."""
     # A request from a form lists the fields that differ from their defaults. Any other lists its
     # changes to the instance, given as a mapping or as texts `path=value`.
-    given = forms.edits(problem, form) if form else changes
+    given = forms.edits(problem, body.form) if body.form else changes
     if isinstance(given, dict):
         given = [f"{path}={label_of(value)}" for path, value in given.items()]
-    return [shorten(change, _CHANGE_CHARACTERS) for change in given[:_LISTED_CHANGES]]
+    listed = [*given[:_LISTED_CHANGES], *body.form_changes[:_LISTED_CHANGES]]
+    return [shorten(change, _CHANGE_CHARACTERS) for change in listed]
 
 
 def _previous(service: Service, identity: str, problem: str) -> bytes:

@@ -37,7 +37,7 @@ async def start(
         problem=checked.problem,
         name=checked.name,
         user=user,
-        changes=listed_changes(checked.problem or "", body.form),
+        changes=listed_changes(checked.problem or "", body),
         cases=Cases(total=checked.counts["cases"]),
     )
 

@@ -5,9 +5,10 @@ import { api, hasEnded, limits, useJob, useOnce } from "./api.js";
 import { Change, Changes } from "./change.js";
 import { Check, Title } from "./check.js";
 import { Choose, JobButtons } from "./choose.js";
-import { draftOf, go, newDraft, readFiles, refuseSeveralResults } from "./drafts.js";
+import { draftOf, formOf, go, newDraft, readFiles, recall, refuseSeveralResults } from "./drafts.js";
 import { Form } from "./form.js";
 import { Import, openFiles } from "./import.js";
+import { FormFields, visibleFields } from "./labels.js";
 import { Look } from "./look.js";
 import { announce, Trouble, useAction, useWindow, Waiting } from "./parts.js";
 import { Solve } from "./solve.js";
@@ -118,6 +119,7 @@ function JobSheet({ path, against, problems }) {
   const hasSummary = job?.problem === "heterogeneous_training"; // It has the advice.
   const view = useOnce(job?.has_result && `${path}/view?advice=${!hasSummary}`);
   const summary = useOnce(job?.has_result && hasSummary && `${path}/summary`);
+  const forms = useOnce(request?.form && "forms").data;
   const [isEdited, setEdited] = useState(false);
   useLayoutEffect(() => {
     if (!job) return;
@@ -127,7 +129,10 @@ function JobSheet({ path, against, problems }) {
   if (!job) return html`<${Trouble} error=${error} />`;
   const problem = problems.find((each) => each.name === job.problem);
   const shared = { job, path, problem, request, draft, points, summary };
-  return html`<div class="title">
+  const fields = forms && request?.form ? visibleFields(forms[job.problem] ?? {}, request.form) : {};
+  const notice = recall(`${job.id}/notice`);
+  return html`<${FormFields.Provider} value=${fields}>
+    <div class="title">
       <div>
         <p class="faint">${problem?.title ?? job.problem}</p>
         <h1>${job.name}</h1>
@@ -135,7 +140,10 @@ function JobSheet({ path, against, problems }) {
       ${hasEnded(job) && html`<${JobButtons} job=${job} onDelete=${() => go("")} />`}
     </div>
     <${Changes} ...${shared} />
-    <${Check} path=${path} problems=${problems} job=${job} original=${draft} onEdit=${setEdited} />
+    ${notice && html`<p class="warning" role="status">${notice}</p>`}
+    <${FormFields.Provider} value=${{}}>
+      <${Check} path=${path} problems=${problems} job=${job} original=${draft} jobForm=${request && formOf(request)} onEdit=${setEdited} />
+    <//>
     ${job.kind === "study" && html`<${Study} ...${shared} />`}
     ${job.kind === "solve" && !job.has_result && html`<${Solve} ...${shared} />`}
     ${request?.form && hasEnded(job) && !job.has_result && html`<section class="panel"><h2>What if …</h2><${Form} ...${shared} problem=${job.problem} /></section>`}
@@ -145,7 +153,8 @@ function JobSheet({ path, against, problems }) {
       <${Look} ...${shared} view=${view} against=${against} />
       ${view.data && draft && html`<${Change} ...${shared} view=${view.data} isEdited=${isEdited} />`}
     </div>`
-    }`;
+    }
+  <//>`;
 }
 
 render(html`<${App} />`, document.getElementById("app"));

@@ -1,14 +1,15 @@
 // Change: find a field, give it another value or many, and solve again.
-import { html, useLayoutEffect, useMemo, useRef, useState } from "./vendor/htm-preact.js";
+import { html, useContext, useLayoutEffect, useMemo, useRef, useState } from "./vendor/htm-preact.js";
 import { api, limits, useCheck } from "./api.js";
-import { newDraft, submit, useRemembered } from "./drafts.js";
-import { Form } from "./form.js";
-import { capital, counted, duration, spaced, Trouble, useAction, words } from "./parts.js";
+import { draftOf, forget, newDraft, start, submit, useRemembered } from "./drafts.js";
+import { editedForm, Form, pose } from "./form.js";
+import { fieldAt, FormFields } from "./labels.js";
+import { capital, counted, duration, spaced, split, Trouble, useAction, words } from "./parts.js";
 import { Variant } from "./summary.js";
 import { AMOUNT, rangeOf, valuesOf } from "./values.js";
 
 const LISTED = 100;
-const split = (change) => change.split(/=(.*)/s);
+const LISTED_CHANGES = 10; // As in `listed_changes` on the server.
 const titleOf = (field) => (field.isScenario ? field.path.replaceAll("_", " ") : field.path);
 const shown = (field) => (field.value === "null" ? "" : field.value);
 
@@ -68,7 +69,7 @@ export function Change({ job, problem, request, draft, view, summary, isEdited }
     ${isEdited && html`<p class="faint">Changes here start from the text as it was solved, without your edits above.</p>`}
     ${request.form ? html`<${Form} problem=${job.problem} job=${job} request=${request} />` : given && html`<${Variant} job=${job} given=${given} />`}
     <input ref=${search} type="search" aria-label="Find a field" placeholder="Find any field to change" value=${query} onInput=${type} />
-    ${field && html`<${Value} key=${field.path} field=${field} job=${job} draft=${draft} view=${view} close=${close} edited=${edited} setEdited=${setEdited} />`}
+    ${field && html`<${Value} key=${field.path} field=${field} job=${job} request=${request} draft=${draft} view=${view} close=${close} edited=${edited} setEdited=${setEdited} />`}
     ${
       !field && (query || !(given || request.form)) &&
       html`<ul class="fields">
@@ -88,14 +89,21 @@ export function Change({ job, problem, request, draft, view, summary, isEdited }
 /** The changes that a solve was made with; each can be taken back. */
 export function Changes({ job, request, draft }) {
   const { run, error } = useAction();
-  const undo = (at) =>
-    submit({ ...draft, changes: draft.changes.toSpliced(at, 1) }, "instance", job);
+  // The chips of a form's own fields come first, and are changed in the form.
+  const further = request?.form_changes ?? [];
+  const first = request?.form ? job.changes.length - Math.min(further.length, LISTED_CHANGES) : 0;
+  async function undo(at) {
+    if (!request.form) return submit({ ...draft, changes: draft.changes.toSpliced(at, 1) }, "instance", job);
+    const earlier = { ...request, form_changes: further.toSpliced(at - first, 1) };
+    const posed = await pose(job.problem, { values: request.form, files: request.files }, { earlier });
+    return start(posed.request, job);
+  }
   return html`<p>
       ${job.changes.map(
         (change, at) => html`<span class="chip" title=${change}>
         ${spaced(change).replace(/\{.{60,}/, "{…}")}
         ${
-          draft && !request.form &&
+          draft && at >= first &&
           job.has_result &&
           html`<button title="Solve without it" aria-label="Solve without ${change}"
           onClick=${() => run(() => undo(at))}>×</button>`
@@ -106,11 +114,12 @@ export function Changes({ job, request, draft }) {
     <${Trouble} error=${error} />`;
 }
 
-function Value({ field, job, draft, view, close, edited, setEdited }) {
+function Value({ field, job, request, draft, view, close, edited, setEdited }) {
   const { isMany = !!field.isScenario, one = shown(field), many = suggested(field) } = edited ?? {};
   const change = (values) => setEdited({ ...edited, ...values, field });
   const input = useRef();
   const action = useAction();
+  const formFields = useContext(FormFields);
   const changed = useMemo(() => {
     const others = draft.changes.filter((change) => split(change)[0] !== field.path);
     if (isMany) return studyOf({ ...draft, changes: others }, job, field, many);
@@ -126,11 +135,30 @@ function Value({ field, job, draft, view, close, edited, setEdited }) {
   function send(event) {
     event.preventDefault();
     action.run(async () => {
-      const now = (isFresh && checked) || (await api("check", { body: changed }));
-      if (!now.ok) throw now;
-      await submit(changed, now.kind, job);
+      await (request.form ? solveWithForm() : solveDraft(changed, isFresh && checked));
       setEdited(null);
     });
+  }
+  async function solveDraft(draft, known) {
+    const now = known || (await api("check", { body: draft }));
+    if (!now.ok) throw now;
+    await submit(draft, now.kind, job);
+  }
+  /** Start from the form as it is shown. A value that it has a field for goes into that field. */
+  async function solveWithForm() {
+    let form = editedForm(job, request);
+    const changes = [];
+    if (!isMany) {
+      const value = one.trim() || "null";
+      const { label, text } = fieldAt(formFields, field.path, value);
+      if (text) form = { ...form, values: { ...form.values, [label]: [text] } };
+      else changes.push(`${field.path}=${value}`);
+    }
+    const posed = (await pose(job.problem, form, { earlier: request, changes })).request;
+    if (!isMany) await start(posed, job);
+    else if (posed.study) throw { detail: "the form has several values too", fix: "Give each of its fields one value." };
+    else await solveDraft(studyOf(draftOf(posed), job, field, many));
+    forget(`${job.id}/form`);
   }
   const cases = isFresh && checked?.counts.cases;
   const each = job.stopped_by === "interrupt" ? (job.time_limit ?? 60) : (view.seconds ?? 0);
@@ -187,14 +215,16 @@ function studyOf(draft, job, field, values) {
     draft.time_limit && `time: ${job.time_limit ?? draft.time_limit} s`,
     draft.gap != null && `gap: ${draft.gap}`,
   ];
+  // `single_link_failures` gives the axis `link failure`.
+  const axis = field.isScenario ? titleOf(field).replace(/^single |(?<=ss)es$|s$/g, "") : quoted(field.path);
   const lines = [
     "study: 1",
     `name: ${quoted(`${job.name} by ${titleOf(field)}`)}`,
     `instance: ${quoted(file)}`,
     "axes:",
     ...draft.changes.map(split).map(([path, value]) => `  ${quoted(path)}:\n    - ${value}`),
-    `  ${field.isScenario ? "variant" : quoted(field.path)}: ${field.isScenario ? `{scenario: ${field.path}}` : (range ?? `[${list}]`)}`,
-    field.isScenario && "baseline: {variant: none}",
+    `  ${axis}: ${field.isScenario ? `{scenario: ${field.path}}` : (range ?? `[${list}]`)}`,
+    field.isScenario && `baseline: {${axis}: none}`,
     draft.method !== "auto" && `methods: [${draft.method}]`,
     draft.seed && `seeds: [${draft.seed}]`,
     Object.keys(draft.options).length && `options: ${JSON.stringify(draft.options)}`,

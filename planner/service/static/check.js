@@ -30,8 +30,8 @@ import {
 const LINE = 21;
 const VERBS = { instance: "Solve", study: "Run the study", result: "Verify and open" };
 
-/** Below the title of a `job` it is folded; `original` is the draft before any edit. */
-export function Check({ path, problems, job, original, onEdit }) {
+/** Below the title of a `job` it is folded; `original` is the draft before any edit, and `jobForm` its form. */
+export function Check({ path, problems, job, original, jobForm, onEdit }) {
   const [edited, setEdited] = useState(() => recall(path));
   const [isOpen, setOpen] = useState(!job || !!edited);
   const draft = edited ?? original;
@@ -55,7 +55,7 @@ export function Check({ path, problems, job, original, onEdit }) {
     event?.preventDefault();
     action.run(async () => {
       const now = (isFresh && checked) || (await api("check", { body: draft }));
-      if (now.ok) return submit(draft, now.kind, job);
+      if (now.ok) return submit(draft, now.kind, job, isEdited ? null : jobForm);
       form.current.querySelector(".faults button")?.click();
       throw {
         detail: draft.instance.trim()
@@ -107,7 +107,7 @@ export function Check({ path, problems, job, original, onEdit }) {
     <${Texts} draft=${draft} problem=${kind === "instance" && problem?.name} change=${change} check=${check}>
       <div>
         <div class="buttons">
-          <button class="primary large" aria-busy=${!!action.isBusy}>${VERBS[kind]}</button>
+          <button class="primary large" disabled=${kind === "result" && checked?.ok === false} aria-busy=${!!action.isBusy}>${VERBS[kind]}</button>
           <kbd>Ctrl+Enter</kbd>
         </div>
         ${kind === "instance" && html`<${More} draft=${draft} change=${change} problem=${problem} />`}

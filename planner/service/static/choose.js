@@ -38,18 +38,24 @@ export function Choose({ problems }) {
 function Recent() {
   const [jobs, setJobs] = useState([]);
   const [most, setMost] = useState(3);
+  const [query, setQuery] = useState("");
+  const asked = query.toLowerCase().split(/\s+/).filter(Boolean);
+  const isSearch = asked.length > 0;
   useEffect(() => {
     const ending = new AbortController();
-    async function list(route, before = "", left = most + 1) {
-      const page = await api(`${route}?limit=${Math.min(left, 500)}&before=${before}`, {
+    async function list(route, left, onlyPinned, before = "") {
+      const page = await api(`${route}?limit=${Math.min(left, 500)}&before=${before}&only_pinned=${onlyPinned}`, {
         signal: ending.signal,
       });
       return page.length === 500 && left > 500
-        ? [...page, ...(await list(route, page[499].id, left - 500))]
+        ? [...page, ...(await list(route, left - 500, onlyPinned, page[499].id))]
         : page;
     }
     async function load() {
-      const found = (await Promise.all([list("solves"), list("studies")]).catch(() => [])).flat();
+      const newest = isSearch ? Infinity : most + 1;
+      const lists = ["solves", "studies"].flatMap((route) => [list(route, newest, false), list(route, Infinity, true)]);
+      const listed = (await Promise.all(lists).catch(() => [])).flat();
+      const found = [...new Map(listed.map((job) => [job.id, job])).values()];
       if (ending.signal.aborted) return;
       setJobs(
         found.sort((one, other) => hasEnded(one) - hasEnded(other) || other.created - one.created),
@@ -58,16 +64,21 @@ function Recent() {
     }
     load();
     return () => ending.abort();
-  }, [most]);
+  }, [most, isSearch]);
   if (!jobs.length) return null;
+  const textOf = (job) => [job.name, job.problem, job.headline, job.user, ...job.changes.map(spaced)].join(" ").toLowerCase();
+  const matching = jobs.filter((job) => asked.every((word) => textOf(job).includes(word)));
+  const shown = matching.filter((job, at) => at < (isSearch ? Math.max(most, 15) : most) || job.pinned);
   const when = (job) =>
     new Date(job.created * 1000).toLocaleString([], { dateStyle: "medium", timeStyle: "short" });
   return html`<div class="heading">
       <h2>Recent jobs</h2>
-      ${jobs.length > most && html`<button class="quiet" onClick=${() => setMost(most * 5)}>Show more</button>`}
+      <input type="search" aria-label="Find a job" placeholder="Find a job" value=${query} onInput=${(event) => setQuery(event.target.value)} />
+      ${matching.length > shown.length && html`<button class="quiet" onClick=${() => setMost(shown.length * 5)}>Show more</button>`}
     </div>
     <ul class="recent">
-      ${jobs.slice(0, most).map(
+      ${!shown.length && html`<li class="faint none">No job matches.</li>`}
+      ${shown.map(
         (job) => html`<li key=${job.id}>
         <a href="#/${pathOf(job)}">
           <span><strong>${job.name}</strong> <small>${job.changes.map(spaced).join(", ")}</small></span>

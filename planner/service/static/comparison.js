@@ -1,8 +1,8 @@
 // Before and Now: two solves side by side, judged by the first figure of their answers.
 import { html } from "./vendor/htm-preact.js";
 import { useOnce } from "./api.js";
-import { visible } from "./form.js";
-import { figure, spaced, Status } from "./parts.js";
+import { visible } from "./labels.js";
+import { figure, spaced, split, Status } from "./parts.js";
 
 const row = (label, ...cells) =>
   html`<tr><th scope="row">${label}</th>${[0, 1, 2].map((at) => html`<td>${cells[at]}</td>`)}</tr>`;
@@ -85,7 +85,7 @@ function useEdits(jobs, views) {
   const written = (view) =>
     view.fields.filter((each) => !each.is_default && differs(each)).map((each) => [labelOf(each.path), each.value.replace(/^null$/, "not set")]);
   const [old, now] = requests.every((each) => each.form)
-    ? requests.map((each) => visible(fields, each.form))
+    ? requests.map((each) => ({ ...visible(fields, each.form), ...Object.fromEntries((each.form_changes ?? []).map(split)) }))
     : views.map((view) => Object.fromEntries(written(view)));
   return Object.keys({ ...now, ...old })
     .map((label) => [label, ...[old, now].map((values) => `${values[label] ?? ""}` || "–")])

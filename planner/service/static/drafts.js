@@ -26,7 +26,7 @@ export function remember(path, draft) {
   }
 }
 
-function forget(path) {
+export function forget(path) {
   drafts.delete(path);
   sessionStorage.removeItem(path);
 }
@@ -53,7 +53,7 @@ export function edit(draft) {
 }
 
 /** Return the draft of the request that a job was made with, be it by a program. */
-export function draftOf({ files, sizing, form, previous, ...request }) {
+export function draftOf({ files, sizing, form, form_changes, previous, ...request }) {
   const text = (value) => (typeof value === "string" ? value : JSON.stringify(value, null, 2));
   if ("study" in request)
     return newDraft(text(request.study === 1 ? request : request.study), "study", files);
@@ -63,21 +63,32 @@ export function draftOf({ files, sizing, form, previous, ...request }) {
   return { ...request, instance: text(request.instance), files, changes };
 }
 
-/** Make the job of a draft that was checked. */
-export const submit = (draft, kind, from) =>
-  start(kind === "instance" ? draft : { [kind]: draft.instance, files: draft.files }, from, draft);
+/** Return the part of a request that records its form. Earlier releases stored no `form_changes`. */
+export const formOf = ({ form, form_changes = [] }) => ({ form, form_changes });
+
+/** Make the job of a draft that was checked; `form` is the form that still describes its text. */
+export const submit = (draft, kind, from, form) =>
+  start(kind === "instance" ? { ...draft, ...form } : { [kind]: draft.instance, files: draft.files }, from, draft);
 
 /** Make the job of a request, and go to it. A solve is compared with the job `from`; a study keeps its cases. */
 export async function start(body, from, draft) {
   const route = body.study ? "studies" : body.result ? "results" : "solves";
   if (body.study && from?.kind === "study") body = { ...body, previous: from.id };
-  const job = await api(route, { body });
+  const job = await api(route, { body }).catch((error) => startAfresh(route, body, error));
   made.set(pathOf(job), job);
   // The edits have a job of their own now; "back" shows the text that the old one was made of.
   if (from && recall(pathOf(from)) === draft) forget(pathOf(from));
   if (body.result) return location.replace(`#/${pathOf(job)}`);
   const isAlike = from?.has_result && from.problem === job.problem && !body.study;
   go(pathOf(job) + (isAlike ? `?against=${from.id}` : ""));
+}
+
+/** Make a job without the earlier one that it was to continue, if that is gone. */
+async function startAfresh(route, body, error) {
+  if (error.code !== "not-found" || !body.previous) throw error;
+  const job = await api(route, { body: { ...body, previous: null } });
+  remember(`${job.id}/notice`, `The earlier ${job.kind} has been deleted, so this one runs afresh.`);
+  return job;
 }
 
 /** Return dropped files by name as text, or as bytes for the server to read. */

@@ -1,12 +1,14 @@
 // The form of a core problem, as `forms.yaml` declares it. Several values in a field make a study.
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
-import { api, cancellable, useOnce } from "./api.js";
-import { draftOf, edit, go, recall, remember, start, useRemembered } from "./drafts.js";
+import { api, cancellable, once, useOnce } from "./api.js";
+import { draftOf, edit, formOf, go, recall, remember, start, useRemembered } from "./drafts.js";
+import { decides, FormFields, offered, visible, visibleFields } from "./labels.js";
 import { FilePicker, Trouble, useAction, useWindow, words } from "./parts.js";
 import { ambiguityOf, rangeOf, valuesOf } from "./values.js";
 
 const TRAINING = "ask/heterogeneous_training";
 const BLANK = { values: {}, files: {} };
+const isScenario = (field) => field.path.startsWith("axes.");
 
 /** Make a Hugging Face config.json the model of the open training form, or else go to that form. */
 export function trainFile(file, text) {
@@ -25,16 +27,46 @@ function withModelFile({ values, files }, { name, text }) {
   return { values: { ...values, Model: [label] }, files: { [label]: text } };
 }
 
-/** Whether a field is the goal or a limit of a study. */
-const decides = (field) => field.path.startsWith("choose");
+/** Return the texts of the fields that apply, their `values` as they are sent, and their `labels`. */
+function readForm(fields, form) {
+  const shown = visible(fields, form.values);
+  const typed = (text) => rangeOf(text) ?? valuesOf(text);
+  const read = (label) => (Object.keys(fields[label].choices).length ? shown[label] : typed(shown[label].join(", ")));
+  const asking = Object.keys(shown).filter((label) => !decides(fields[label]));
+  const addsAxis = (label) => isScenario(fields[label]) && shown[label][0] !== fields[label].value;
+  const isStudy = asking.some((label) => read(label).length !== 1 || addsAxis(label));
+  const labels = isStudy ? Object.keys(shown) : asking;
+  return { shown, asking, isStudy, labels, values: Object.fromEntries(labels.map((label) => [label, read(label)])) };
+}
 
-/** Return the values of the fields that apply to at least one case. */
-export function visible(fields, values) {
-  const found = {};
-  const allows = ([label, hiding]) => found[label]?.some((value) => !hiding.includes(value));
-  for (const [label, field] of Object.entries(fields))
-    if (Object.entries(field.unless).every(allows)) found[label] = values[label] ?? [field.value];
-  return found;
+/** Return the request for a form and its notes. It keeps the changes and limits of the job's request `earlier`. */
+export async function pose(problem, form, { earlier, changes = [], signal } = {}) {
+  const { shown, labels, values } = readForm((await once("forms"))[problem], form);
+  for (const path of labels) {
+    const finding = ambiguityOf(shown[path].join(", "));
+    if (finding) throw { findings: [{ ...finding, path }] };
+  }
+  const body = { values, files: form.files, changes, earlier: earlier && formOf(earlier) };
+  const { request, notes } = await api(`forms/${problem}`, { body, signal });
+  return { request: { ...request, ...solverSettings(earlier, request), files: form.files }, notes };
+}
+
+function solverSettings(earlier, request) {
+  if (!earlier || "study" in earlier) return {};
+  const { method, time_limit, gap, seed, options } = earlier;
+  if (!("study" in request)) return { method, time_limit, gap, seed, options };
+  const limits = { ...(time_limit && { time: time_limit }), ...(gap && { gap }) };
+  return Object.keys(limits).length ? { limits } : {};
+}
+
+/** Return the form of a job as the page shows it, with its unsolved edits. */
+export const editedForm = (job, request) => recall(`${job.id}/form`) ?? { values: request.form, files: request.files };
+
+/** Return the values of a form, with a default in place of each choice that is no longer offered. */
+function withoutWithdrawnChoices(fields, values) {
+  const shown = visible(fields, values);
+  const isWithdrawn = (label, text) => text in (fields[label]?.choices ?? {}) && !offered(fields[label], shown).includes(text);
+  return Object.fromEntries(Object.entries(values).filter(([label, [text]]) => !isWithdrawn(label, text)));
 }
 
 /** Beside a `job`, the form starts from that job's `request`. This tab remembers unsolved edits. */
@@ -42,24 +74,12 @@ export function Form({ problem, job, request }) {
   const key = `ask/${problem}`;
   const fields = useOnce("forms").data?.[problem] ?? {};
   const [edited, setEdited] = useRemembered(job ? `${job.id}/form` : key);
-  const form = edited ?? (job ? { values: request.form, files: request.files } : BLANK);
+  const form = edited ?? (job ? editedForm(job, request) : BLANK);
   const [fileCheck, setFileCheck] = useState({});
   const { run, error: actionError, isBusy, clear } = useAction();
   const error = actionError ?? fileCheck.error;
-  const shown = visible(fields, form.values);
-  const typed = (text) => rangeOf(text) ?? valuesOf(text);
-  const read = (label) => (Object.keys(fields[label].choices).length ? shown[label] : typed(shown[label].join(", ")));
-  const asking = Object.keys(shown).filter((label) => !decides(fields[label]));
-  const isStudy = asking.some((label) => read(label).length !== 1);
-  const labels = isStudy ? Object.keys(shown) : asking;
-  const values = Object.fromEntries(labels.map((label) => [label, read(label)]));
-  async function pose(signal) {
-    for (const path of labels) {
-      const finding = ambiguityOf(shown[path].join(", "));
-      if (finding) throw { findings: [{ ...finding, path }] };
-    }
-    return api(`forms/${problem}`, { body: { values, files: form.files }, signal });
-  }
+  const { shown, asking, isStudy, labels, values } = readForm(fields, form);
+  const posed = (signal) => pose(problem, form, { earlier: request, signal });
   const faulty = error?.findings?.[0]?.path;
   useWindow("model", (event) => {
     if (key !== TRAINING) return;
@@ -76,18 +96,18 @@ export function Form({ problem, job, request }) {
     setFileCheck({});
     const isNewFile = shown.Model?.[0] in form.files && form.files !== request?.files;
     if (!isNewFile) return;
-    return cancellable(pose, ({ data, error }) => setFileCheck({ notes: data?.notes, error }));
+    return cancellable(posed, ({ data, error }) => setFileCheck({ notes: data?.notes, error }));
   }, [form.files, shown.Model?.[0]]);
 
   function change(values, files = form.files) {
-    setEdited({ values, files });
+    setEdited({ values: withoutWithdrawnChoices(fields, values), files });
     setFileCheck(({ notes }) => ({ notes }));
     clear();
   }
   function send(event) {
     event.preventDefault();
     run(async () => {
-      await start({ ...(await pose()).request, files: form.files }, job);
+      await start((await posed()).request, job);
       if (job) setEdited(null);
     });
   }
@@ -95,11 +115,11 @@ export function Form({ problem, job, request }) {
     setEdited(null);
     clear();
   }
-  const field = (label) => html`<${Field} key=${label} label=${label} field=${fields[label]} texts=${shown[label]} read=${values[label]}
+  const field = (label) => html`<${Field} key=${label} label=${label} field=${fields[label]} offers=${offered(fields[label], shown)} texts=${shown[label]} read=${values[label]}
     files=${form.files} error=${label === faulty && error} onChange=${(texts) => change({ ...form.values, [label]: texts })} />`;
   const folded = labels.filter((label) => fields[label].is_folded);
   const deciding = labels.filter((label) => decides(fields[label]));
-  return labels.length > 0 && html`<form class="ask solves" onSubmit=${send}>
+  return labels.length > 0 && html`<${FormFields.Provider} value=${visibleFields(fields, form.values)}><form class="ask solves" onSubmit=${send}>
     <p class="faint">To compare, give any field several values: <code>4, 8, 16</code>, or + for another choice. You can then set a goal and limits.</p>
     <div class="options">${asking.filter((label) => !folded.includes(label)).map(field)}</div>
     ${folded.length > 0 && html`<details ref=${(box) => box && folded.includes(faulty) && (box.open = true)}>
@@ -113,23 +133,23 @@ export function Form({ problem, job, request }) {
     <${Trouble} error=${!labels.includes(faulty) && error} />
     <div class="buttons">
       <button class="primary" aria-busy=${!!isBusy}>${isStudy ? "Compare all cases" : job ? "Solve again" : "Solve"}</button>
-      <button type="button" class="quiet" onClick=${() => run(async () => edit(draftOf((await pose()).request)))}>Edit as YAML</button>
+      <button type="button" class="quiet" onClick=${() => run(async () => edit(draftOf((await posed()).request)))}>Edit as YAML</button>
       ${!job && html`<button type="button" class="quiet" onClick=${() => change({})}>Reset</button>`}
       ${job && edited && html`<button type="button" class="quiet" onClick=${discard}>Discard unsolved edits</button>`}
     </div>
-  </form>`;
+  </form><//>`;
 }
 
-function Field({ label, field, texts, read, files, error, onChange }) {
+function Field({ label, field, offers, texts, read, files, error, onChange }) {
   const id = label.replace(/\W/g, "-");
-  const choices = Object.keys({ ...(field.takes_file && files), ...field.choices });
+  const choices = [...new Set([...(field.takes_file ? Object.keys(files) : []), ...offers])];
   const next = [...choices.slice(choices.indexOf(texts.at(-1))), ...choices].find((each) => !texts.includes(each));
   const described = { id, "aria-invalid": !!error, "aria-describedby": `${id}-hint` };
   const select = (text, at) => html`<div class="choice">
     <select ...${at ? { "aria-label": `${label} ${at + 1}` } : described} value=${text} onInput=${(event) => onChange(texts.with(at, event.target.value))}>
-      ${choices.map((each) => html`<option key=${each} value=${each}>${each}</option>`)}
+      ${choices.map((each) => html`<option key=${each} value=${each}>${each in field.captions ? `${each} (${field.captions[each]})` : each}</option>`)}
     </select>
-    ${!decides(field) && html`<button type="button" class="quiet" aria-label=${at ? `Remove ${text}` : `Add a value to ${label}`} disabled=${!at && !next}
+    ${!decides(field) && !isScenario(field) && html`<button type="button" class="quiet" aria-label=${at ? `Remove ${text}` : `Add a value to ${label}`} disabled=${!at && !next}
       onClick=${() => onChange(at ? texts.toSpliced(at, 1) : [...texts, next])}>${at ? "×" : "+"}</button>`}
   </div>`;
   return html`<div>

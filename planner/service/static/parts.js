@@ -1,5 +1,6 @@
 // Small pieces that every section uses.
-import { html, useLayoutEffect, useRef, useState } from "./vendor/htm-preact.js";
+import { html, useContext, useLayoutEffect, useRef, useState } from "./vendor/htm-preact.js";
+import { FormFields, inFormWords } from "./labels.js";
 
 export const announce = (text) => (document.getElementById("announced").textContent = text);
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
@@ -8,6 +9,8 @@ export const figure = (value, digits = 5) =>
   value.toLocaleString("en", { maximumSignificantDigits: digits });
 export const counted = (count, noun) => `${figure(count, 15)} ${noun}${count === 1 ? "" : "s"}`;
 export const spaced = (change) => change.replace("=", " = ");
+/** Return the path and the value of a change. */
+export const split = (change) => change.split(/=(.*)/s, 2);
 
 export function duration(seconds) {
   if (seconds < 100) return `${figure(seconds, 2)} s`;
@@ -23,13 +26,21 @@ const CODE_SPAN = new RegExp(`(\`[^\`]*\`|--(?:set|option) (?:${SHELL_WORD}))`);
 export function code(text) {
   // A whole command is for the terminal, and `--method` alone may be a flag of the user's script.
   const isOnlyOptions = /--(set|option) /.test(text) && !text.replace(OPTION, "").trim();
-  if (!isOnlyOptions) return html`<code>${text}</code>`;
+  if (!isOnlyOptions) return html`<${Settings} list=${[text]} />`;
 
   const settings = [...text.matchAll(OPTION)].map(([, flag, word]) => {
     const setting = word.replaceAll("'", "");
     return spaced(flag === "method" ? `method=${setting}` : setting);
   });
-  return html`<code>${settings.join(", ")}</code>`;
+  return html`<${Settings} list=${settings} />`;
+}
+
+/** Settings as code; those that the question's form has a field for are named by its label. */
+function Settings({ list }) {
+  const fields = useContext(FormFields);
+  const labels = list.map((setting) => inFormWords(fields, setting));
+  if (!labels.some(Boolean)) return html`<code>${list.join(", ")}</code>`;
+  return list.map((setting, at) => html`${at > 0 && ", "}${labels[at] ? html`<b class="field">${labels[at]}</b>` : html`<code>${setting}</code>`}`);
 }
 
 /** Return a message of the planner, with its options and what it has in backticks set as code. */

@@ -76,7 +76,7 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     elif margin and seconds <= simplicity_cutoff and fastest_plan != plan:
         note = f"Recommended: the simplest within {100 * margin:g} % of the fastest."
     elif summary.simplest:
-        note = "`--simplest` selects the simplest (`search.simplest_within: 2 %` in a file)."
+        note = "To select the simplest, plan with `--set search.simplest_within=2%`."
     return Section("Layouts by speed", head=_HEAD, rows=rows, note=note, chosen=ranked.index(plan))
 
 
