@@ -65,7 +65,13 @@ INPUT_ERRORS = {
     ),
 }
 
-_ADDED_KEYS = {"recommend": False, "sizing": None, "form": None, "previous": None}
+_ADDED_KEYS = {
+    "recommend": False,
+    "sizing": None,
+    "form": None,
+    "previous": None,
+    "form_changes": [],
+}
 """The defaults of the keys that requests stored by earlier versions lack."""
 _AFTER_ALL_IDS = "z"
 """Ids are hexadecimal, so this sorts after all of them."""
