@@ -65,7 +65,13 @@ INPUT_ERRORS = {
     ),
 }
 
-_ADDED_KEYS = {"recommend": False, "sizing": None, "form": None, "previous": None}
+_ADDED_KEYS = {
+    "recommend": False,
+    "sizing": None,
+    "form": None,
+    "previous": None,
+    "form_changes": [],
+}
 """The defaults of the keys that requests stored by earlier versions lack."""
 _AFTER_ALL_IDS = "z"
 """Ids are hexadecimal, so this sorts after all of them."""
@@ -178,10 +184,12 @@ class Jobs:
         fix = "It may have been deleted, or made room for others."
         raise Refusal(404, "not-found", detail, fix)
 
-    def newest(self, kind: Kind, before: str | None, limit: int) -> list[Job]:
+    def newest(
+        self, kind: Kind, before: str | None, limit: int, *, only_pinned: bool = False
+    ) -> list[Job]:
         """Return jobs that are older than the one with the id `before`."""
-        where = "kind = ? AND id < ? ORDER BY id DESC LIMIT ?"
-        return self._jobs(where, kind, before or _AFTER_ALL_IDS, limit)
+        where = "kind = ? AND id < ? AND pinned >= ? ORDER BY id DESC LIMIT ?"
+        return self._jobs(where, kind, before or _AFTER_ALL_IDS, only_pinned, limit)
 
     def unfinished(self) -> list[Job]:
         """Return the jobs that have not ended, the oldest first."""
