@@ -65,7 +65,7 @@ INPUT_ERRORS = {
     ),
 }
 
-_ADDED_KEYS = {
+_ADDED_KEYS: dict[str, object] = {
     "recommend": False,
     "sizing": None,
     "form": None,
