@@ -55,6 +55,9 @@ class Format:
     check: str | None = None
     """For a slow exporter, the checks with which it refuses a result: `(result, instance)`,
     raising `CapabilityError`. Without it, `applicable_exports` does a trial run of the exporter."""
+    script: str | None = None
+    """For an export with a launch script beside its file, the text of that script, which reports
+    show: `(result, instance, file_name: str) -> str`."""
     takes_instance: bool = False
     """Whether an unsolved instance can be exported too; the exporter's `result` may be `None`."""
     target: Target | None = None

@@ -23,6 +23,8 @@ def exported_data(format: Format, write: Callable[[Path], list[Path]]) -> Any:
             document, archive = files
             return restore_arrays(_content(document), ArrayFile(archive), format.name)
 
+        if format.script:  # It would start a file that is not kept.
+            return _content(files[0])
         contents = {file.relative_to(folder).as_posix(): _content(file) for file in files}
 
     if len(contents) == 1:

@@ -212,6 +212,8 @@ class Job(Record):
     has_result: bool = False
     outdated: bool = False
     """Whether today's formulas contradict a result that an earlier release made."""
+    accepted_by: str | None = None
+    """The release whose defaults the request relies on; null before 0.13."""
     verified_by: str | None = None
     """The release that last judged its results. After an upgrade, the server does that again."""
     error: Trouble | None = None

@@ -42,7 +42,14 @@ def _verify(service: Service, job: Job) -> None:
     fields = {}
     if job.kind == "study":
         store = jobs.study_file(job.id)
-        studied = Studied(request, store, service.settings, has_ended=True, sizes=job.sizes)
+        studied = Studied(
+            request,
+            store,
+            service.settings,
+            has_ended=True,
+            sizes=job.sizes,
+            is_earlier=not job.accepted_by,
+        )
         fields = errand(service.budget, judged_study, studied)
     elif document is not None:
         fields = errand(service.budget, judged_solve, Solved(request, document))

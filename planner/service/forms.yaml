@@ -105,7 +105,7 @@ expert_placement:
   Load skew: {path: workload.synthetic.skew, hint: Standard deviation of the log load between experts; DeepSeek-V3 has about 0.7.}
   Load drift: {path: workload.synthetic.drift, hint: "The same between steps. To deploy a plan, drop a recording into the page."}
   Phase: {path: workload.phase, is_folded: true, choices: {Prefill and decoding: null, Decoding alone: decode, Prefill alone: prefill}}
-  Weights: {path: model.weight_format, is_folded: true, choices: {BF16: null, FP8: FP8}}
+  Weights: {path: model.weight_format, is_folded: true, choices: {As published: null, BF16: BF16, FP8: FP8}}
   Cache format: {path: model.bytes_per_cached_value, is_folded: true, choices: {BF16: null, FP8: 1}}
   Goal:
     path: choose

@@ -182,7 +182,7 @@ def study_of_document(document: Document, files: Files, settings: Settings) -> S
     limits = _checked_limits(document, fields, settings)
 
     # A study file gives one instance or a list; `fields.instance` holds a sequence in both cases.
-    inlined = [_instance_data(document, given, files) for given in fields.instance]
+    inlined = [inlined_instance(document, given, files) for given in fields.instance]
     instance = inlined if isinstance(document.data["instance"], list) else inlined[0]
     data = document.data | {"instance": instance, "limits": limits}
     study = Study(document.changed(data), sidecars=SentFiles(files))
@@ -208,7 +208,7 @@ def _checked_limits(study: Document, fields: Fields, settings: Settings) -> dict
     return limits
 
 
-def _instance_data(study: Document, given: Written, files: Files) -> Any:
+def inlined_instance(study: Document, given: Written, files: Files) -> Any:
     """Return the data of an instance of a study; errors of a text have the lines of that text."""
     if not isinstance(given, str):
         return given

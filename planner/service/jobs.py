@@ -80,7 +80,7 @@ def new_job(**values: Any) -> Job:
     """Return a job whose id sorts by age."""
     now = time.time()
     identity = f"{int(now * 1e6):013x}{secrets.token_hex(4)}"
-    return Job(id=identity, created=now, verified_by=VERSION, **values)
+    return Job(id=identity, created=now, accepted_by=VERSION, verified_by=VERSION, **values)
 
 
 class Jobs:

@@ -13,6 +13,7 @@ from typing import Any
 from planner.models.base.errors import PlannerError
 from planner.service import intake, solves
 from planner.service.bodies import Job, SolveBody
+from planner.service.earlier_requests import earlier_solve
 from planner.service.endings import solved_fields, stopped_fields
 from planner.service.errands import errand
 from planner.service.jobs import Jobs
@@ -41,6 +42,8 @@ def run_solve(
     """
     errand_budget = Budget(time_limit=2 * settings.errand_time)
     body = SolveBody.model_validate_json(jobs.request(job.id))
+    if job.accepted_by is None:
+        body = errand(errand_budget, earlier_solve, body)
     batch = errand(errand_budget, intake.batch_of, body, settings, job.id)
 
     # A solve that continues a stopped one has that plan as its first incumbent.

@@ -19,6 +19,7 @@ from planner.loading.documents.text import decode
 from planner.loading.validation.records import validate_record
 from planner.models.base.errors import InputError, refuse
 from planner.service.bodies import Cases, Drawing, SolveBody, Table
+from planner.service.earlier_requests import earlier_study
 from planner.service.fields import text_of
 from planner.service.forms import form_of_case
 from planner.service.intake import StudyBody, study_document, study_of
@@ -62,13 +63,15 @@ class Studied:
     number of GPUs from one end of the requested range to the other."""
     spent: float = 0.0
     """Seconds of the study's total time limit that it used before it was paused."""
+    is_earlier: bool = False
+    """Whether the server accepted the request before release 0.13."""
 
     @property
     def body(self) -> StudyBody:
         """The request; for a sizing, with one case for each of `sizes`."""
         body = StudyBody.model_validate_json(self.request)
         if body.sizing is None:
-            return body
+            return earlier_study(body) if self.is_earlier else body
 
         # Imported here, so that the workers of other studies start without the training modules.
         from planner.service.training import sizing_request

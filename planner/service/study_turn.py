@@ -100,6 +100,7 @@ class StudyTurn:
             store=self.jobs.study_file(job.id),
             settings=self.settings,
             spent=ticket.spent,
+            is_earlier=not job.accepted_by,
         )
         ending = stopped_fields(job)  # This stands unless the worker sends its final fields.
         stop_deadline = math.inf

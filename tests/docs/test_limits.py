@@ -7,7 +7,7 @@ from planner.api.sharding_alternatives import changes
 from planner.api.training.diagnosing import lighter_jobs
 from planner.models.entanglement_scheduling.costs import route_sizing
 from planner.models.entanglement_scheduling.proofs.diagnosis import cutoffs
-from planner.models.expert_placement.costs import sglang_memory
+from planner.models.expert_placement.costs import sglang_settings
 from planner.models.flow_splitting.evaluation import fluid, job_replay
 from planner.models.flow_splitting.evaluation.simulation import pooling
 from planner.solvers.expert_placement.common import margins
@@ -38,7 +38,7 @@ PHRASES = {
     "problems/expert_placement.md": [
         f"fewer if they save {percent(margins.NOTABLE_GAIN)}",
         f"one more if it gains {percent(slots.ADVISED_RATIO - 1)}",
-        f"to cache {sglang_memory.WANTED_TOKENS:,} tokens",
+        f"to cache {sglang_settings.WANTED_TOKENS:,} tokens",
     ],
     "problems/flow_splitting.md": [
         f"within {percent(queue_pairs.MAX_ERROR)} of the best time",

@@ -16,7 +16,7 @@ from planner.models.expert_placement.costs.sglang_kernels import (
     served_precision,
     shared_expert_divides,
 )
-from planner.models.expert_placement.costs.sglang_memory import server_of
+from planner.models.expert_placement.costs.sglang_settings import server_of
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.fields import Model
 

@@ -16,7 +16,7 @@ from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.costs import kv_cache
 from planner.models.expert_placement.costs.layer_time import exchange_time
 from planner.models.expert_placement.costs.memory_fix import memory_fix
-from planner.models.expert_placement.costs.sglang_memory import has_headroom, server_of
+from planner.models.expert_placement.costs.sglang_settings import has_headroom, server_of
 from planner.models.expert_placement.evaluation.memory_verdict import shortfall_of
 from planner.models.expert_placement.input.engine_support import FAMILIES, family_of
 from planner.models.expert_placement.input.model_sizes import named_sizes

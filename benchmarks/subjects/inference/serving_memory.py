@@ -18,7 +18,8 @@ from typing import NamedTuple
 import planner as pl
 from planner.models.expert_placement.costs.kv_cache import token_bytes
 from planner.models.expert_placement.costs.memory import catalog_model, gpu_weights
-from planner.models.expert_placement.costs.sglang_memory import GIB, server_of
+from planner.models.expert_placement.costs.sglang_memory import GIB
+from planner.models.expert_placement.costs.sglang_settings import server_of
 from planner.models.expert_placement.view import View
 
 LOGS = Path(__file__).parents[2] / "data/serving_logs.csv"

@@ -14,7 +14,11 @@ import numpy as np
 from planner.models.base.readable import counted
 from planner.models.descriptions.number_formats import has_width
 from planner.models.expert_placement.costs.memory import slots_setting
-from planner.models.expert_placement.costs.sglang_memory import USUAL_SHARE, has_headroom, server_of
+from planner.models.expert_placement.costs.sglang_settings import (
+    USUAL_SHARE,
+    has_headroom,
+    server_of,
+)
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.view import View
 
@@ -22,9 +26,14 @@ from planner.models.expert_placement.view import View
 def memory_fix(view: View) -> str:
     """Return a sentence, without its full stop, on the changes with which the server fits."""
     workload = view.fields.workload
+    server = server_of(view)
     goal = f"fit the weights with {100 * (1 - USUAL_SHARE):.0f} % of the memory free"
-    if workload.running_requests and server_of(view).cache_requests is not None:
+    if workload.running_requests and server.cache_requests is not None:
         goal = "hold the requests"
+    elif server.starts and server.held_context < 1:
+        goal = "hold a request"
+    elif not server.starts and server.weights <= USUAL_SHARE * server.memory:
+        goal = "start the server"
     elif workload.phase != "both" and workload.tokens_per_pass:
         goal = "hold the pass"
     return f"To {goal}, {_fitting_changes(view)}"
@@ -36,8 +45,10 @@ def _fitting_changes(view: View) -> str:
     family = family_of(model.name)
     weight_bytes = model.bytes_per_weight
 
-    # No narrower checkpoint is known, so the advice concerns the size of the deployment.
+    # No narrower checkpoint is known to run, so the advice concerns the size of the deployment.
     if family is None or family.bytes_per_weight >= weight_bytes:
+        return _resize_advice(view)
+    if not family.is_published_for(view.fields.topology.gpu_generation):
         return _resize_advice(view)
     if has_width(family.precision, weight_bytes):  # The two differ only in their scales.
         return _resize_advice(view)

@@ -48,6 +48,8 @@ class Batches:
     in a server that only decodes."""
     decode_tokens: int
     """Per GPU; 0 in a server that only prefills."""
+    is_halved: bool = False
+    """Whether a limit was lowered to leave memory to the KV cache."""
 
     @property
     def prefill_tokens(self) -> int:
@@ -87,6 +89,7 @@ def planned_batches(view: View, attention_ranks: int) -> Iterator[Batches]:
 
 def halved(view: View, batches: Batches) -> Batches | None:
     """Halve the limit that frees the most memory; `None` if both are at their minimum."""
+    batches = replace(batches, is_halved=True)
     smaller = []
     if batches.prefill_pages > 1:
         smaller.append(replace(batches, prefill_pages=batches.prefill_pages // 2))

@@ -1,47 +1,27 @@
-"""Whether SGLang starts with a placement's weights, and how many requests its KV cache holds.
+"""The memory of an SGLang server with given settings, and the requests that its KV cache holds.
 
-`server_of` is the one check behind the answer, the metrics and the exported flags. SGLang gives the
-*static share* of a GPU (`--mem-fraction-static`) to the weights and the KV cache, and reserves the
-rest for its batches. Each data-parallel rank of attention has its own cache.
+SGLang gives the *static share* of a GPU (`--mem-fraction-static`) to the weights and the KV cache,
+and reserves the rest for its batches. Each data-parallel rank of attention has its own cache.
+`sglang_settings.py` chooses the settings.
 """
 
-import bisect
 import math
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
-from itertools import chain
+from dataclasses import dataclass
 
 from planner.models.expert_placement.costs import kv_cache
-from planner.models.expert_placement.costs.memory import (
-    catalog_model,
-    default_tensor_parallel,
-    gpu_weights,
-)
-from planner.models.expert_placement.costs.sglang_batches import (
-    MIB,
-    Batches,
-    batch_memory,
-    halved,
-    planned_batches,
-)
-from planner.models.expert_placement.costs.sglang_obstacles import (
-    size_obstacle,
-    sizes_sglang,
-    start_obstacle,
-)
+from planner.models.expert_placement.costs.memory import catalog_model
+from planner.models.expert_placement.costs.sglang_batches import MIB, Batches, batch_memory
+from planner.models.expert_placement.costs.sglang_obstacles import start_obstacle
 from planner.models.expert_placement.view import View
 
 GIB = 2**30
 
-USUAL_SHARE = 0.8
-"""The static share, unless the weights or the requests need more, or the batches leave less."""
 CACHE_MARGIN = 0.05
 """The part of the capacity that a load may not use, as the estimate can be that much too high."""
 ADMISSION_TOKENS = 512
 """What a server that only decodes keeps free for each request (`--num-reserved-decode-tokens`)."""
-WANTED_TOKENS = 40_960
-"""What smaller batches make room for in each cache, if no load is stated or it cannot be held. It
-is a tuning value: one request of Qwen3's maximum length."""
+SHARE_STEPS = 10_000
+"""Shares have four decimals, so that their rounding seldom changes the requests in a cache."""
 
 _ASSUMED_MEMORY = 80e9
 _DRIVER_SHARE = 0.005
@@ -56,8 +36,8 @@ _WORKSPACE = 8 * GIB
 _MAX_WORKSPACE_SHARE = 0.125
 _MIN_CACHE_SHARE = 0.015
 """For the smallest useful KV cache."""
-_SHARE_STEPS = 10_000
-"""Shares have four decimals, so that their rounding seldom changes the requests in a cache."""
+_FEW_REQUESTS = 32
+"""Up to this many requests in a cache, SGLang adds two windows for each, for those in transfer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +54,8 @@ class Server:
     token_bytes: float | None
     """A GPU's bytes for each token of its cache; `None` if the model or the GPU is unknown, or if
     SGLang cannot run the server."""
+    window_bytes: float = 0.0
+    """A GPU's bytes for the sliding windows of a request, if their pool is sized by requests."""
     batches: Batches
     share: float
 
@@ -83,9 +65,14 @@ class Server:
         return self.share * _free_memory(self.memory) - self.weights
 
     @property
+    def min_cache_bytes(self) -> float:
+        """The size of the smallest useful cache."""
+        return _MIN_CACHE_SHARE * self.memory
+
+    @property
     def missing_bytes(self) -> float:
         """What a GPU lacks for the smallest useful cache."""
-        return max(_min_bytes(self) - self.cache_bytes, 0)
+        return max(self.min_cache_bytes - self.cache_bytes, 0)
 
     @property
     def starts(self) -> bool:
@@ -93,11 +80,35 @@ class Server:
         return not self.missing_bytes
 
     @property
+    def request_tokens(self) -> int | None:
+        """The tokens of capacity that a request takes."""
+        workload = self.view.fields.workload
+        model = catalog_model(self.view)
+        if workload.context is None or model is None:
+            return None
+
+        tokens = workload.context
+        if workload.phase == "decode":
+            tokens += ADMISSION_TOKENS
+        return tokens if self.window_bytes else kv_cache.request_tokens(model, tokens)
+
+    @property
     def tokens_per_cache(self) -> int | None:
         """The capacity of one attention rank, as SGLang logs it."""
         if not self.token_bytes:
             return None
-        return int(self.cache_bytes / self.token_bytes) if self.starts else 0
+        if not self.starts:
+            return 0
+        if not self.window_bytes:
+            return int(self.cache_bytes / self.token_bytes)
+
+        # The flags allow as many requests as fit with their windows.
+        request_tokens = self.request_tokens or 0
+        request_bytes = request_tokens * self.token_bytes
+        windows = self.window_bytes
+        if self.cache_bytes // (request_bytes + windows) <= _FEW_REQUESTS:
+            windows *= 3
+        return int(request_tokens * self.cache_bytes / (request_bytes + windows))
 
     @property
     def cache_tokens(self) -> int | None:
@@ -107,16 +118,11 @@ class Server:
 
     @property
     def cache_requests(self) -> int | None:
-        """The requests that the scheduler admits to all caches."""
-        workload = self.view.fields.workload
-        model = catalog_model(self.view)
-        if workload.context is None or model is None or self.tokens_per_cache is None:
+        """The requests that the scheduler admits to all caches; none can span two of them."""
+        tokens, request_tokens = self.tokens_per_cache, self.request_tokens
+        if tokens is None or request_tokens is None:
             return None
-
-        # A request cannot span two caches.
-        reserved_tokens = ADMISSION_TOKENS if workload.phase == "decode" else 0
-        request_tokens = kv_cache.request_tokens(model, workload.context + reserved_tokens)
-        return self.batches.attention_ranks * (self.tokens_per_cache // request_tokens)
+        return self.batches.attention_ranks * (tokens // request_tokens)
 
     @property
     def batch_requests(self) -> int:
@@ -124,11 +130,27 @@ class Server:
         return self.batches.decode_tokens * self.view.gpus
 
     @property
+    def capacity(self) -> int | None:
+        """The requests that both the caches and a decoding batch hold."""
+        admitted = self.cache_requests
+        if admitted is None or self.view.fields.workload.phase == "prefill":
+            return admitted
+        return min(admitted, self.batch_requests)
+
+    @property
+    def held_context(self) -> float:
+        """The part of one request that a cache holds; SGLang aborts a longer one."""
+        tokens, request_tokens = self.tokens_per_cache, self.request_tokens
+        if tokens is None or request_tokens is None:
+            return 1.0
+        return min(tokens / with_margin(request_tokens), 1.0)
+
+    @property
     def held_share(self) -> float:
         """The part of the stated load that the server holds, as far as its capacity is known."""
         workload = self.view.fields.workload
         requests = workload.running_requests
-        shares = [1.0 if self.starts else 0.0]
+        shares = [self.held_context if self.starts else 0.0]
 
         if requests and self.cache_requests is not None:
             shares.append(self.cache_requests / with_margin(requests))
@@ -146,126 +168,54 @@ class Server:
         """Whether the server starts, and holds the stated load."""
         return self.held_share == 1
 
+    def share_for(self, cache_bytes: float) -> float:
+        """Return the lowest share that leaves these bytes to the cache."""
+        share = (self.weights + cache_bytes) / _free_memory(self.memory)
+        return math.ceil(SHARE_STEPS * share) / SHARE_STEPS
+
 
 def with_margin(load: int) -> int:
     """Return the capacity that a number of requests or tokens needs."""
     return math.ceil(round(load / (1 - CACHE_MARGIN), 6))
 
 
-def server_of(view: View, expert_memory: object = None) -> Server:
-    """Return the first server that fits, or else the one that holds most of the load.
-
-    `expert_memory` is a plan's bytes of routed experts on the fullest GPU; by default all slots.
-    """
-    degrees = [default_tensor_parallel(view)]
-
-    # Data-parallel attention takes more weights, but stores no token twice.
-    if sizes_sglang(view) and degrees != [1]:
-        degrees.append(1)
-
-    planned = []
-    for degree in degrees:
-        weights = gpu_weights(view, degree, expert_memory)
-        for batches in planned_batches(view, max(view.gpus // degree, 1)):
-            planned.append(_largest_server(view, degree, weights, batches))
-
-    if _has_no_load(planned[0]):
-        sufficient = (each for each in planned if each.cache_bytes >= _wanted_bytes(each))
-    else:
-        # Smaller batches leave more memory, but cost throughput, so they are the last resort.
-        candidates = chain(planned, *map(_with_halved_batches, planned))
-        sufficient = (each for each in candidates if each.fits)
-    if server := next(sufficient, None):
-        return _with_share(server)
-
-    tight = map(_with_small_cache, planned)
-    return max(tight, key=lambda each: (each.starts, each.held_share, -each.missing_bytes))
-
-
-def has_headroom(view: View) -> bool:
-    """Return whether the server fits with its weights in `USUAL_SHARE`, as advice requires."""
-    if sizes_sglang(view) and size_obstacle(view):
-        return False
-
-    server = server_of(view)
-    is_known = view.fields.topology.gpu_memory and view.expert_bytes
-    return not is_known or (server.fits and server.weights <= USUAL_SHARE * server.memory)
-
-
-def _largest_server(view: View, tensor_parallel: int, weights: float, batches: Batches) -> Server:
-    """Return the server with these batches and the highest share that they leave."""
+def largest_server(view: View, tensor_parallel: int, weights: float, batches: Batches) -> Server:
+    """Return the server with these batches, and the highest share that they leave."""
     memory = view.fields.topology.gpu_memory
-    model = catalog_model(view)
-    token_bytes = None
-    if memory and model and not start_obstacle(view):
-        value_bytes = view.model.bytes_per_cached_value
-        token_bytes = kv_cache.token_bytes(model, value_bytes, tensor_parallel)
-
+    batch_bytes = batch_memory(view, batches)
+    token_bytes, window_bytes = _cache_prices(view, tensor_parallel)
     if not memory:
         # A static share that suits this GPU also suits every larger one.
-        needed = weights + _WORKSPACE + batch_memory(view, batches)
+        needed = weights + _WORKSPACE + batch_bytes
         memory = max(_ASSUMED_MEMORY, needed / (1 - 2 * _MAX_CONTEXT_SHARE))
 
+    reserve = min(_WORKSPACE, _MAX_WORKSPACE_SHARE * memory) + batch_bytes
     return Server(
         view=view,
         memory=memory,
         tensor_parallel=tensor_parallel,
         weights=weights,
         token_bytes=token_bytes,
+        window_bytes=window_bytes,
         batches=batches,
-        share=_max_share(view, batches, memory),
+        share=math.floor(100 * (1 - reserve / memory)) / 100,
     )
 
 
-def _has_no_load(server: Server) -> bool:
-    """Return whether the cache's capacity is known, but no load says how much it must hold."""
-    workload = server.view.fields.workload
-    has_pass = workload.phase == "prefill" and workload.tokens_per_pass
-    return server.token_bytes is not None and not (workload.running_requests or has_pass)
+def _cache_prices(view: View, tensor_parallel: int) -> tuple[float | None, float]:
+    """Return `token_bytes` and `window_bytes` of a server."""
+    model = catalog_model(view)
+    if not view.fields.topology.gpu_memory or model is None or start_obstacle(view):
+        return None, 0.0
 
-
-def _with_share(largest: Server) -> Server:
-    """Lower the share to the usual one, or as far towards it as the load allows."""
-    min_share = _share_for(largest, _min_bytes(largest))
-    lowest = max(min_share, USUAL_SHARE)
-    if not largest.view.fields.workload.running_requests or largest.cache_requests is None:
-        # The reserve omits images and long contexts. So beyond the usual share, a cache of unknown
-        # need gets only half of the spare memory.
-        lowest = max(lowest, (min_share + largest.share) / 2)
-    if _has_no_load(largest):
-        lowest = max(lowest, _share_for(largest, _wanted_bytes(largest)))
-
-    def server_at(step: int) -> Server:
-        return replace(largest, share=min(step / _SHARE_STEPS, largest.share))
-
-    steps = range(round(_SHARE_STEPS * lowest), _SHARE_STEPS)
-    first_fit = bisect.bisect_left(steps, True, key=lambda step: server_at(step).fits)
-    return server_at(steps.start + first_fit)
-
-
-def _with_halved_batches(server: Server) -> Iterator[Server]:
-    """Yield the server with ever smaller batches, each at the highest share that they leave."""
-    while batches := halved(server.view, server.batches):
-        share = _max_share(server.view, batches, server.memory)
-        server = replace(server, batches=batches, share=share)
-        yield server
-
-
-def _with_small_cache(planned: Server) -> Server:
-    """Halve the batches until the cache has `WANTED_TOKENS`, or else until the server starts.
-
-    The cache gets no more than that, or it would shrink on a GPU that affords larger batches.
-    """
-    smaller = list(_with_halved_batches(planned))
-    for cache_bytes in (_wanted_bytes(planned), _min_bytes(planned)):
-        if planned.cache_bytes >= cache_bytes:
-            return planned
-
-        for server in smaller:
-            if server.cache_bytes >= cache_bytes:
-                return replace(server, share=min(_share_for(server, cache_bytes), server.share))
-
-    return smaller[-1] if smaller else planned
+    # A server that only decodes has no radix cache, and so keeps only the running windows.
+    workload = view.fields.workload
+    value_bytes = view.model.bytes_per_cached_value
+    has_both_pools = 0 < len(model.window_layers) < model.layers
+    if has_both_pools and workload.phase == "decode" and workload.context:
+        full, windowed = kv_cache.pool_bytes(model, value_bytes, tensor_parallel)
+        return full, windowed * kv_cache.window_tokens(model)
+    return kv_cache.token_bytes(model, value_bytes, tensor_parallel), 0.0
 
 
 def _free_memory(memory: float) -> float:
@@ -273,23 +223,3 @@ def _free_memory(memory: float) -> float:
     driver = max(_DRIVER_SHARE * memory, _MIN_DRIVER_BYTES)
     context = min(_CONTEXT, _MAX_CONTEXT_SHARE * memory)
     return memory - driver - context
-
-
-def _min_bytes(server: Server) -> float:
-    return _MIN_CACHE_SHARE * server.memory
-
-
-def _wanted_bytes(server: Server) -> float:
-    return max(WANTED_TOKENS * (server.token_bytes or 0), _min_bytes(server))
-
-
-def _share_for(server: Server, cache_bytes: float) -> float:
-    """Return the lowest share that leaves these bytes to the cache."""
-    share = (server.weights + cache_bytes) / _free_memory(server.memory)
-    return math.ceil(_SHARE_STEPS * share) / _SHARE_STEPS
-
-
-def _max_share(view: View, batches: Batches, memory: float) -> float:
-    """Return the share that leaves the reserve, rounded down to a percent."""
-    reserve = min(_WORKSPACE, _MAX_WORKSPACE_SHARE * memory) + batch_memory(view, batches)
-    return math.floor(100 * (1 - reserve / memory)) / 100

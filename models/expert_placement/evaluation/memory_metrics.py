@@ -6,7 +6,8 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric
 from planner.models.expert_placement.costs.memory import catalog_model
 from planner.models.expert_placement.costs.objectives import moves
-from planner.models.expert_placement.costs.sglang_memory import Server, server_of
+from planner.models.expert_placement.costs.sglang_memory import Server
+from planner.models.expert_placement.costs.sglang_settings import server_of
 from planner.models.expert_placement.view import View
 
 

@@ -1,4 +1,4 @@
-"""The verdict on a server that does not fit, worded for the answer, its warning and the exports."""
+"""The verdict on whether a server fits, worded for the answer, its warning and the exports."""
 
 import math
 from dataclasses import replace
@@ -8,6 +8,7 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, readable
 from planner.models.expert_placement.costs.memory import catalog_model, other_weights
+from planner.models.expert_placement.costs.sglang_batches import batch_memory
 from planner.models.expert_placement.costs.sglang_memory import (
     ADMISSION_TOKENS,
     CACHE_MARGIN,
@@ -18,6 +19,8 @@ from planner.models.expert_placement.costs.sglang_obstacles import sizes_sglang,
 
 EXCEEDS_MEMORY = "experts-exceed-memory"
 _MARGIN = f"a margin of {100 * CACHE_MARGIN:g} %"
+_NOTABLE_BATCH_SHARE = 0.1
+"""The part of a GPU from which the batches, and not the weights, are said to prevent a start."""
 
 
 class Shortfall(NamedTuple):
@@ -44,12 +47,32 @@ def shortfall_of(server: Server) -> Shortfall | None:
     if server.fits or not is_memory_known:
         return None
 
-    # If both the cache and the largest batch are too small, the smaller one is the limit.
-    requests = view.fields.workload.running_requests
+    workload = view.fields.workload
+    requests = workload.running_requests
     admitted = server.cache_requests
-    if requests and admitted is not None and admitted / with_margin(requests) == server.held_share:
-        return _too_few_requests(server, requests, admitted)
+    if server.held_context < 1 and not (requests and admitted):
+        return _too_long_request(server)
+
+    # If both the cache and the largest batch are too small, the smaller one is the limit.
+    if requests and admitted is not None and admitted < with_margin(requests):
+        is_batch_smaller = workload.phase != "prefill" and server.batch_requests < admitted
+        if not is_batch_smaller or server.batch_requests >= requests:
+            return _too_few_requests(server, requests, admitted)
+    if server.held_context == server.held_share:
+        return _too_long_request(server)
     return _too_small_pass(server)
+
+
+def fit_sentence(server: Server) -> str | None:
+    """Return that the stated requests fit; `None` without any, or if the capacity is unknown."""
+    workload = server.view.fields.workload
+    requests = workload.running_requests
+    if not requests or server.capacity is None:
+        return None
+
+    load = f"{counted(requests, 'request')} of {counted(workload.context or 0, 'token')}"
+    verb = "fits" if requests == 1 else "fit"
+    return f"{load} {verb}, with room for {server.capacity:,}."
 
 
 def attention_layout(server: Server) -> str:
@@ -90,23 +113,33 @@ def _weights_exceed_memory(server: Server) -> Shortfall:
 
 def _does_not_start(server: Server) -> Shortfall:
     layout = f"with {attention_layout(server)}, " if server.view.gpus > 1 else ""
-    reason = (
-        f"{layout}the weights take {readable(server.weights, SIZE)} of a GPU with "
-        f"{readable(server.memory, SIZE)}, and leave too little memory for activations and the "
-        "KV cache"
-    )
+    weights = f"{readable(server.weights, SIZE)} of a GPU with {readable(server.memory, SIZE)}"
+    lack = f"A GPU lacks {readable(server.missing_bytes, SIZE)}"
 
-    field = "model.bytes_per_weight"
-    message = (
-        f"A GPU lacks {readable(server.missing_bytes, SIZE)} at "
-        f"`{field}: {server.view.model.bytes_per_weight:g}`, even with the smallest batches."
-    )
-    sharded = _with_sharded_attention(server)
-    if sharded.starts:
-        message += (
-            f" With attention sharded over {sharded.tensor_parallel} GPUs, for which no flags are "
-            f"exported, the weights would take {readable(sharded.weights, SIZE)}."
+    # The smallest batches are large only in a wide group, where a GPU gathers those of all ranks.
+    batch_bytes = batch_memory(server.view, server.batches)
+    if batch_bytes > max(server.missing_bytes, _NOTABLE_BATCH_SHARE * server.memory):
+        reason = (
+            f"{layout}even the smallest batches of {counted(server.view.gpus, 'GPU')} need a "
+            f"reserve of {readable(batch_bytes, SIZE)}, beside weights that take {weights}"
         )
+        field = "topology.gpus"
+        message = f"{lack} for the reserve of its batches."
+    else:
+        reason = (
+            f"{layout}the weights take {weights}, and leave too little memory for activations and "
+            "the KV cache"
+        )
+        field = "model.bytes_per_weight"
+        width = server.view.model.bytes_per_weight
+        message = f"{lack} at `{field}: {width:g}`, even with the smallest batches."
+
+        sharded = _with_sharded_attention(server)
+        if sharded.starts:
+            message += (
+                f" With attention sharded over {sharded.tensor_parallel} GPUs, for which no flags "
+                f"are exported, the weights would take {readable(sharded.weights, SIZE)}."
+            )
 
     warning = PlanWarning(code="server-does-not-start", field=field, message=message)
     return Shortfall("The server does not start", reason, warning)
@@ -147,6 +180,24 @@ def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall
     return Shortfall("The KV cache is too small", reason, warning)
 
 
+def _too_long_request(server: Server) -> Shortfall:
+    held = server.tokens_per_cache or 0
+    needed = with_margin(server.request_tokens or 0)
+    context = server.view.fields.workload.context or 0
+    reason = (
+        f"a request cannot span attention ranks, and one holds {counted(held, 'token')}"
+        if server.batches.attention_ranks > 1
+        else f"it holds {counted(held, 'token')}"
+    )
+    reason += f", but needs room for {needed:,} to run a request of {context:,} with {_MARGIN}"
+    message = (
+        f"With {_MARGIN}, a KV cache needs room for {counted(needed - held, 'more token')}, even "
+        f"at a memory fraction of {server.share:g}."
+    )
+    warning = PlanWarning(code="load-exceeds-memory", field="workload.context", message=message)
+    return Shortfall("The KV cache is too small", reason, warning)
+
+
 def _too_small_pass(server: Server) -> Shortfall:
     """Describe a prefill that exceeds the chunk or the cache, or a decoding batch the buffers."""
     workload = server.view.fields.workload
@@ -155,7 +206,9 @@ def _too_small_pass(server: Server) -> Shortfall:
     else:
         field, unit, stated = "workload.requests", "request", workload.running_requests or 0
 
-    held = round(server.held_share * stated)
+    held = server.batch_requests
+    if workload.phase == "prefill":
+        held = round(server.held_share * stated)
     reason = f"the server has room for {held:,} of its {counted(stated, unit)}"
     message = f"A pass needs room for {counted(stated - held, f'more {unit}')}."
     warning = PlanWarning(code="load-exceeds-memory", field=field, message=message)

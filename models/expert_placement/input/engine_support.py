@@ -8,7 +8,7 @@ EPLB is the engines' built-in expert load balancer, and DeepEP is an all-to-all 
 """
 
 import tomllib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from importlib.resources import files
 from typing import Literal
@@ -50,6 +50,8 @@ class Family:
     """Whether its usual INT4 checkpoints leave attention and shared experts in 16 bits."""
     needs_hopper: bool = False
     """Whether SGLang lacks kernels for the attention or the experts on older NVIDIA GPUs."""
+    runs_on_rtx_blackwell: bool = False
+    """Whether such a model has kernels for RTX 50 and RTX PRO cards (SM120) too."""
     tp_sizes: Sequence[int] = TP_SIZES
     """The numbers of GPUs over which attention is sharded; on others it is data-parallel."""
     can_replicate_shared_expert: bool = False
@@ -74,6 +76,14 @@ class Family:
         """The same with the scales, which is the value to advise for `model.bytes_per_weight`."""
         return SCALED_WEIGHT_BYTES[self.precision]
 
+    def is_published_for(self, generation: str) -> bool:
+        """Return whether GPUs of a `topology.gpu_generation` can run the published precision."""
+        if self.precision == "BF16":
+            return True
+        if generation == "ampere":  # It lacks FP8, but Marlin widens 4 bits for the product.
+            return self.precision in ("INT4", "MXFP4")
+        return generation not in ("volta", "turing")
+
 
 _FILE = files(__package__) / "engine_support.toml"
 _TABLE = tomllib.loads(_FILE.read_text(encoding="utf-8"))
@@ -81,6 +91,8 @@ _TABLE = tomllib.loads(_FILE.read_text(encoding="utf-8"))
 SGLANG = f"SGLang {_TABLE['sglang']}"
 VLLM = f"vLLM {_TABLE['vllm']}"
 FAMILIES = {name: Family(**fields) for name, fields in _TABLE["families"].items()}
+CHECKPOINTS: Mapping[str, str] = _TABLE["checkpoints"]
+"""The publisher's repository id, for the names of the catalog that stand for one checkpoint."""
 UNKNOWN = Family(models=(), precision="BF16", sglang="replicas", allows_more_gpus_than_experts=True)
 """What is assumed of a model that is not in the table."""
 

@@ -11,6 +11,7 @@ from planner.models.descriptions import names
 from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
 from planner.models.descriptions.number_formats import (
     SCALED_WEIGHT_BYTES,
+    WEIGHT_BYTES,
     WeightFormat,
     format_in_name,
 )
@@ -82,6 +83,11 @@ def _is_third_party_fine_tune(name: str) -> bool:
     return not names.matches(name, model_catalog(), by_prefix=False)
 
 
+def _is_derived(name: str) -> bool:
+    """Return whether a name is that of a base model or a fine-tune of the catalog's model."""
+    return names.has_word(name, "base") or not names.matches(name, model_catalog(), by_prefix=False)
+
+
 def name_in_version(name: object, schema_version: object) -> object:
     """Return a name without its owner in schema version 1, where an id means no more than that."""
     if schema_version != 1 or not isinstance(name, str):
@@ -101,12 +107,17 @@ def precision_fields(name: object, given: Mapping[str, Any]) -> dict[str, Any]:
             raise field_error("moe-model-unknown", message, "Set `model.bytes_per_weight`.")
         return {"weight_format": weight_format}
 
+    published = named_family(name) or UNKNOWN
+    if weight_format is None and published.bytes_per_weight < 1 and _is_derived(str(name)):
+        return {
+            "bytes_per_weight": WEIGHT_BYTES["BF16"]
+        }  # So it does not get the published 4 bits.
+
     width = SCALED_WEIGHT_BYTES.get(str(weight_format))
     if width is None:
         return {}
 
     # A width alone means BF16 or FP8, unless the model is published in a narrower format.
-    published = named_family(name) or UNKNOWN
     if weight_format in ("BF16", "FP8") and width <= published.bytes_per_weight:
         return {"bytes_per_weight": width} if weight_format == "FP8" else {}
     if weight_format == published.precision and "bytes_per_weight" in given:

@@ -16,6 +16,7 @@ from planner.catalog.problem import resolve
 from planner.loading.changes.entries import parent_paths
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, exists, inside, put
+from planner.loading.former_weights import with_stored_weights
 from planner.loading.shared.keys import is_shared
 from planner.models.base.instance import SAME, Instance
 
@@ -32,7 +33,8 @@ def unabridged(written: Mapping[str, Any] | None, data: Mapping[str, Any]) -> di
     """Return `written` with bulky fields taken from the canonical `data`; `data` if it is None."""
     if written is None:
         return dict(data)
-    return {key: data.get(key) if value == SAME else value for key, value in written.items()}
+    whole = {key: data.get(key) if value == SAME else value for key, value in written.items()}
+    return with_stored_weights(whole, data)
 
 
 def for_result(instance: Instance) -> dict[str, Any]:

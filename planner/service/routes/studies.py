@@ -127,4 +127,6 @@ def _studied(service: Service, identity: str) -> studies.Studied:
     job = jobs.get(identity, "study")
     request = jobs.request(identity)
     store = jobs.study_file(identity)
-    return studies.Studied(request, store, service.settings, job.has_ended, job.sizes)
+    return studies.Studied(
+        request, store, service.settings, job.has_ended, job.sizes, is_earlier=not job.accepted_by
+    )

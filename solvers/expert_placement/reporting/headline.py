@@ -14,16 +14,19 @@ import numpy as np
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.deepep import nearest_group_sizes, unmet_group_size
+from planner.models.expert_placement.costs.kv_cache import WINDOW_PAGE
 from planner.models.expert_placement.costs.memory_fix import memory_fix
 from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.costs.sglang_kernels import (
     can_decode_with_deepep,
     deepep_obstacle,
 )
-from planner.models.expert_placement.costs.sglang_memory import Server, server_of
+from planner.models.expert_placement.costs.sglang_memory import Server
 from planner.models.expert_placement.costs.sglang_obstacles import start_obstacle
+from planner.models.expert_placement.costs.sglang_settings import server_of
 from planner.models.expert_placement.evaluation.memory_verdict import (
     attention_layout,
+    fit_sentence,
     held_requests,
     shortfall_of,
 )
@@ -97,6 +100,8 @@ def _completed(
             can_run=False,
         )
 
+    if fit := fit_sentence(server):
+        parts = replace(parts, decision=f"{fit} {parts.decision}")
     if instance.balances and "layer_time" in outcome.metrics and view.gpus > 1:
         parts = replace(parts, remark=f"{parts.remark} {_all_to_all_remark(view)}".strip())
         if is_compared:
@@ -149,6 +154,10 @@ def _cache_rows(server: Server) -> Iterator[tuple[str, str]]:
         weights += f" per GPU with {attention_layout(server)}"
     settings = f"It has {8 * view.model.bytes_per_cached_value} bits per value, beside {weights}."
     yield "", settings if requests is not None else Aside(settings)
+
+    if server.window_bytes and server.capacity:
+        flags = f"--max-running-requests {server.capacity} --page-size {WINDOW_PAGE}"
+        yield "", f"The pool for sliding windows is that of `{flags}`."
 
 
 def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:

@@ -14,7 +14,7 @@ from planner.loading.shared.expand import descriptions_in
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.costs.memory import default_tensor_parallel, other_weights
 from planner.models.expert_placement.costs.memory_fix import memory_fix
-from planner.models.expert_placement.costs.sglang_memory import server_of
+from planner.models.expert_placement.costs.sglang_settings import server_of
 from planner.models.expert_placement.input.model_sizes import named_sizes
 from planner.results.comparison import comparison_table
 

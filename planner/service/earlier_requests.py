@@ -1,0 +1,42 @@
+"""Keeps the meaning of the requests that a server accepted before release 0.13."""
+
+from planner.loading.former_weights import (
+    BF16_BYTES,
+    WEIGHT_PATHS,
+    omits_weights,
+    with_former_weights,
+)
+from planner.loading.load import override
+from planner.service.bodies import SolveBody, StudyBody
+from planner.service.intake import document_of, inlined_instance, study_document
+
+
+def earlier_solve(body: SolveBody) -> SolveBody:
+    """Return the request with its former weights; runs in a worker, and raises `InputError`."""
+    written = document_of(body.instance, body.file_name, body.files).data
+    if written.get("problem") != "expert_placement":
+        return body
+    if not omits_weights(override(written, body.changes)):
+        return body
+
+    path = "model.bytes_per_weight"
+    if isinstance(body.changes, dict):
+        return body.model_copy(update={"changes": body.changes | {path: BF16_BYTES}})
+    return body.model_copy(update={"changes": [*body.changes, f"{path}={BF16_BYTES}"]})
+
+
+def earlier_study(body: StudyBody) -> StudyBody:
+    """Return the request with its former weights, unless the study varies them."""
+    document = study_document(body)
+    keys = dict(document.data)
+    given = keys.pop("instance")
+    if any(field in str(keys) for _, field in WEIGHT_PATHS):
+        return body
+
+    entries = given if isinstance(given, list) else [given]
+    instances = [inlined_instance(document, entry, body.files) for entry in entries]
+    if not any(map(omits_weights, instances)):
+        return body
+
+    changed = [with_former_weights(instance) for instance in instances]
+    return body.model_copy(update={"instance": changed if isinstance(given, list) else changed[0]})
