@@ -14,7 +14,13 @@ from planner.results.writing.commands import path_argument
 if TYPE_CHECKING:
     from planner.formats.applicable import MainExport
 
-_SIDE_FILES = ("{stem}.*.conf", "{stem}.example-*", "{stem}.cluster.yaml", "{name}.*")
+_SIDE_FILES = (
+    "{stem}.*.conf",
+    "{stem}.example-*",
+    "{stem}.cluster.yaml",
+    "{stem}.serve.sh",
+    "{name}.*",
+)
 """What exports write beside the named file, such as a switch's configuration or a host file."""
 
 

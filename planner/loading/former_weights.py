@@ -17,7 +17,7 @@ WEIGHT_PATHS = (
     ("job", "parameter_bytes"),
 )
 """The fields that state the weights."""
-BF16_BYTES = WEIGHT_BYTES["BF16"]
+_BF16_BYTES = WEIGHT_BYTES["BF16"]
 
 
 def omits_weights(written: Mapping[str, Any]) -> bool:
@@ -36,8 +36,8 @@ def with_stored_weights(written: dict[str, Any], data: Mapping[str, Any]) -> dic
     """Return a result's input with BF16 stated, if only that gives the weights in its `data`."""
     if not omits_weights(written) or data.get("schema_version") == 1:
         return written
-    width = at(data, ("model", "bytes_per_weight")) or BF16_BYTES
-    if width != BF16_BYTES:
+    width = at(data, ("model", "bytes_per_weight")) or _BF16_BYTES
+    if width != _BF16_BYTES:
         return written
 
     # Imported here, so that other problems load without this one.
@@ -56,7 +56,7 @@ def with_former_weights(written: dict[str, Any]) -> dict[str, Any]:
     """Return input with the former width, under which a study's cases keep their identity."""
     if not omits_weights(written):
         return written
-    return _with_model_field(written, "bytes_per_weight", BF16_BYTES)
+    return _with_model_field(written, "bytes_per_weight", _BF16_BYTES)
 
 
 def _with_model_field(written: dict[str, Any], field: str, value: object) -> dict[str, Any]:

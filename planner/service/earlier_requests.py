@@ -1,14 +1,15 @@
 """Keeps the meaning of the requests that a server accepted before release 0.13."""
 
+import json
+
 from planner.loading.former_weights import (
-    BF16_BYTES,
     WEIGHT_PATHS,
     omits_weights,
     with_former_weights,
 )
 from planner.loading.load import override
-from planner.service.bodies import SolveBody, StudyBody
-from planner.service.intake import document_of, inlined_instance, study_document
+from planner.service.bodies import SolveBody
+from planner.service.intake import StudyBody, document_of, inlined_instance, study_document
 
 
 def earlier_solve(body: SolveBody) -> SolveBody:
@@ -16,13 +17,15 @@ def earlier_solve(body: SolveBody) -> SolveBody:
     written = document_of(body.instance, body.file_name, body.files).data
     if written.get("problem") != "expert_placement":
         return body
-    if not omits_weights(override(written, body.changes)):
+    changed = override(written, body.changes)
+    if not omits_weights(changed):
         return body
 
-    path = "model.bytes_per_weight"
+    model = with_former_weights(changed)["model"]
     if isinstance(body.changes, dict):
-        return body.model_copy(update={"changes": body.changes | {path: BF16_BYTES}})
-    return body.model_copy(update={"changes": [*body.changes, f"{path}={BF16_BYTES}"]})
+        changes = {path: value for path, value in body.changes.items() if path != "model"}
+        return body.model_copy(update={"changes": changes | {"model": model}})
+    return body.model_copy(update={"changes": [*body.changes, f"model={json.dumps(model)}"]})
 
 
 def earlier_study(body: StudyBody) -> StudyBody:

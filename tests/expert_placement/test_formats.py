@@ -50,7 +50,7 @@ def test_exports_equal_the_accepted_files_and_round_trip(given, tmp_path, format
     def content(path):
         return np.load(path).tolist() if path.suffix == ".npy" else yaml.safe_load(path.read_text())
 
-    (path,) = pl.export(given(), format, tmp_path / name)
+    path, *_ = pl.export(given(), format, tmp_path / name)
     assert content(path) == content(FILES / name)
     view = imported("sglang-recorder", FILES / "sglang_counts.json", placement=path)
     assert pl.solve(view.fields, "in_force").value == given().value

@@ -81,7 +81,7 @@ def test_attention_is_wider_only_in_the_formats_that_keep_it_so(name, width):
     [
         ("me/OLMoE-1B-7B-NVFP4", "weights of 4.5 bits (NVFP4); attention in 16 bits"),
         ("me/OLMoE-1B-7B-AWQ", "weights of 4.5 bits (INT4); attention in 4.5 bits"),
-        ("gpt-oss-20b", "published in MXFP4 (`model.bytes_per_weight: 0.53125`)"),
+        ("gpt-oss-20b", "weights of 4.25 bits (MXFP4); attention in 16 bits"),
     ],
 )
 def test_the_answer_states_the_widths(name, phrase):
@@ -157,7 +157,7 @@ def test_only_the_widths_of_nvfp4_select_its_kernels(width, is_nvfp4):
 
 
 def test_the_advised_width_and_gpus_are_those_of_the_published_checkpoint():
-    advice = memory_fix(loaded("kimi-k2.5", "H100", 8).view)
+    advice = memory_fix(loaded("kimi-k2.5", "H100", 8, bytes_per_weight=2).view)
     published = memory_fix(loaded("moonshotai/Kimi-K2.5", "H100", 8).view)
     assert "`model.bytes_per_weight: 0.5625` (kimi-k2.5 is published in INT4)" in advice
     assert advice.endswith(published.partition("free, ")[2])

@@ -1,6 +1,7 @@
 """A server starts and holds its requests: the verdict, the metrics and the flags agree."""
 
 import itertools
+import math
 import random
 import re
 import statistics
@@ -97,10 +98,10 @@ def test_the_account_matches_the_start_up_logs():
 @pytest.mark.parametrize(
     ("nodes", "value_bytes", "held", "share", "fits"),
     [
-        (2, 2, 240, 0.81, False),
+        (2, 2, 560, 0.88, False),
         (5, 2, 4240, 0.85, False),  # More than the 4,096, but without the margin.
         (6, 2, 4848, 0.8, True),
-        (3, 1, 2856, 0.81, False),
+        (3, 1, 3408, 0.85, False),
         (4, 1, 5344, 0.8, True),
     ],
 )
@@ -115,9 +116,10 @@ def test_deepseek_needs_six_nodes_or_four_with_an_fp8_cache(nodes, value_bytes, 
 def test_too_few_requests_lead_the_answer_and_keep_the_status(tmp_path, caplog):
     result = solved(2, requests=4096, tokens_per_pass=4096)
     assert result.headline == (
-        "The KV cache is too small: it holds 240 requests of 4,096 tokens, but needs room for "
+        "The KV cache is too small: it holds 512 requests of 4,096 tokens, but needs room for "
         "4,312 to run 4,096 with a margin of 5 %."
     )
+    assert "Its batches run at most 512 requests." in " ".join(str(result).split())
     assert (result.status, codes(result)) == ("feasible", ["load-exceeds-memory"])
     table = comparison_table(result)
     assert table.rows[0][-1].startswith("lacks memory")
@@ -200,7 +202,7 @@ def test_the_layout_changes_before_the_batches_shrink():
 
 def test_a_load_that_is_too_large_does_not_starve_the_cache():
     server = server_of(on_one_node("H100", 1, "BF16", requests=64))
-    assert (server.fits, server.cache_requests) == (False, 40960 // 4096)
+    assert (server.fits, server.cache_requests) == (False, 29)
 
 
 def test_a_tight_server_raises_its_share_before_it_halves_its_batches():
@@ -255,9 +257,12 @@ def test_the_verdict_the_metric_and_the_flags_of_decoding_state_one_capacity():
 @pytest.mark.parametrize(("requests", "buffer"), [(2048, None), (2049, 256), (5000, 384)])
 def test_deepeps_buffers_grow_with_the_requests(requests, buffer):
     view = view_of(2, name="qwen3-30b", phase="decode", requests=requests, context=128)
-    flags, notes = launched(view)
-    assert int(flags["max-running-requests"]) == 16 * (buffer or 128)
-    assert (f"PER_RANK={buffer}`" in notes) == bool(buffer)
+    assert int(launched(view)[0]["max-running-requests"]) == 16 * (buffer or 128)
+
+    variables = launch_of(view, family_of("qwen3-30b"), uses_lp=False).variables
+    assert variables.get("SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK") == (
+        buffer and str(buffer)
+    )
 
 
 def test_deepep_decodes_at_most_1024_requests_per_gpu():
@@ -266,11 +271,10 @@ def test_deepep_decodes_at_most_1024_requests_per_gpu():
 
 
 def test_the_verdict_states_no_more_requests_than_the_flags_run():
-    view = view_of(1, requests=3000, tokens_per_pass=1024)
-    view = with_changes(view, "topology", gpu_memory=162 * GB)
+    view = view_of(2, requests=3000, tokens_per_pass=1024)
     server = server_of(view)
-    assert (server.cache_requests, launched(view)[0]["max-running-requests"]) == (1136, "1024")
-    assert "room for 1,024 of its 3,000 requests" in shortfall_of(server).reason
+    assert (server.cache_requests, launched(view)[0]["max-running-requests"]) == (560, "512")
+    assert "it holds 512 requests" in shortfall_of(server).reason
 
 
 @pytest.mark.parametrize(("phase", "held"), [("both", 3264), ("decode", 2904)])
@@ -459,7 +463,9 @@ def assert_never_falls(views):
     best = {}
     for server in map(server_of, views):
         # For stated requests, the cache grows only until it holds them.
-        held = server.held_share if server.view.fields.workload.requests else server.cache_requests
+        held = server.cache_requests
+        if server.view.fields.workload.requests:
+            held = math.inf if server.fits else server.capacity
         layout = (server.tensor_parallel > 1, server.batches.uses_deepep)
         assert held >= best.get(layout, 0)
         best[layout] = held

@@ -198,7 +198,9 @@ def test_an_unknown_gpu_is_assumed_to_hold_the_weights():
     ],
 )
 def test_the_map_is_written_even_if_no_flags_start(plan, cause, tmp_path, caplog):
-    (path,) = pl.export(pl.solve(question(*plan), "contiguous"), "sglang", tmp_path / "map.json")
+    result = pl.solve(question(*plan), "contiguous")
+    path, script = pl.export(result, "sglang", tmp_path / "map.json")
+    assert cause in script.read_text()
     assert "physical_to_logical_map" in path.read_text()
     assert cause in caplog.text
     assert "--tp-size" not in caplog.text

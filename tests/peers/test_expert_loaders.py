@@ -16,6 +16,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from launched import python_call
 
 import planner as pl
 from planner.models.descriptions.number_formats import format_in_config
@@ -43,6 +44,10 @@ TIMED = [
     ("qwen3-30b", 1, "L40S", 2, 16384, "none"),
     ("qwen3-next-80b", 2, "H200", 2, 256, "none"),
     ("qwen3-next-80b", 2, "B200", 2, 256, "none"),
+    ("qwen3-30b", 2, "RTX-PRO-6000", 2, 512, "none"),
+    ("qwen3-30b", 1, "RTX-PRO-6000", 2, 512, "none"),
+    ("glm-5", 1, "RTX-PRO-6000", 16, 512, "none"),
+    ("deepseek-v4-flash", 0.5, "RTX-PRO-6000", 8, 512, "none"),
     ("minimax-m3", 2, "H200", 8, 512, "none"),
     ("deepseek-v3", 1, "H200", 8, 65536, "deepep"),
     ("deepseek-v3", 1, "H100", 32, 131072, "deepep"),
@@ -380,6 +385,49 @@ def test_sglang_decodes_on_40_gpus_only_in_the_low_latency_mode(with_requests):
     assert "Unsupported number of EP ranks" in with_requests["without the mode"]["error"]
 
 
+SCRIPTS = list(product(("both", "prefill", "decode"), (1, 2)))
+
+
+@pytest.fixture(scope="module")
+def scripts(run_worker, tmp_path_factory):
+    """Return what SGLang makes of the script's command on each node, and the planned maps."""
+    cases, planned = {}, {}
+    for phase, nodes in SCRIPTS:
+        folder = tmp_path_factory.mktemp("plan") / """it's a "plan" for $USER"""
+        folder.mkdir()
+        question = timed_plan("qwen3-30b", 2, "H100", 8 * nodes, 4096)
+        question["workload"] |= {"phase": phase, "requests": 4096, "context": 256}
+        path, script = pl.export(solved(question), "sglang", folder / "our 'map'.json")
+
+        # The worker's model has only the first layers.
+        rows = json.loads(path.read_text())["physical_to_logical_map"]
+        planned[phase, nodes] = rows[: CHECKPOINTS["qwen3_moe"].moe_layers.stop]
+        path.write_text(json.dumps({"physical_to_logical_map": planned[phase, nodes]}))
+
+        for rank in range(nodes):
+            node = {"NODE_RANK": str(rank), "MASTER_ADDR": "127.0.0.1"}
+            words, variables = python_call(script, "--served-model-name", "a 'b' c", **node)
+            assert words[:2] == ["-m", "sglang.launch_server"]
+            case = {"family": "qwen3_moe", "experts": 128, "variables": variables}
+            cases[f"{phase} {nodes} {rank}"] = case | {"flags": words[2:]}
+    return outcomes(
+        run_worker, "sglang_loader.py", cases, tmp_path_factory.mktemp("cases")
+    ), planned
+
+
+@pytest.mark.parametrize(("phase", "nodes"), SCRIPTS)
+def test_the_script_passes_sglangs_checks_and_loads_the_map(scripts, phase, nodes):
+    found, planned = scripts
+    for rank in range(nodes):
+        outcome = found[f"{phase} {nodes} {rank}"]
+        assert "error" not in outcome, outcome["error"]
+        assert outcome["map"] == planned[phase, nodes]
+        assert outcome["phase"] == {"both": "null"}.get(phase, phase)
+        assert (outcome["node_rank"], outcome["gpus_per_node"]) == (rank, 8)
+        assert outcome["name"] == "a 'b' c"
+        assert outcome["requests"] >= 4096
+
+
 @pytest.fixture(scope="module")
 def untimed(run_worker, tmp_path_factory):
     """Return what SGLang makes of plans for recorded loads, on other GPUs than equal Hoppers."""
@@ -435,6 +483,8 @@ CONVERTED = [
     ("nvidia/Qwen3-30B-A3B-NVFP4", "NVFP4", "H100"),
     ("QuixiAI/Qwen3-30B-A3B-AWQ", "AWQ", "A100-80G"),
     ("QuixiAI/Qwen3-30B-A3B-AWQ", "AWQ", "B200"),
+    ("nvidia/Qwen3-30B-A3B-NVFP4", "NVFP4", "RTX-PRO-6000"),
+    ("QuixiAI/Qwen3-30B-A3B-AWQ", "AWQ", "RTX-PRO-6000"),
     ("Qwen/Qwen3-30B-A3B-GPTQ-Int4", "GPTQ", "H100"),
     ("RedHatAI/Qwen3-30B-A3B-quantized.w4a16", "INT4", "B200"),
     ("RedHatAI/Qwen3-30B-A3B-quantized.w8a8", "W8A8", "A100-80G"),

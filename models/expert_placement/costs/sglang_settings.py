@@ -35,7 +35,7 @@ def server_of(view: View, expert_memory: object = None) -> Server:
 
 
 def candidates(view: View, expert_memory: object = None) -> Iterator[Server]:
-    """Yield the servers in order of preference, each at the highest share that its batches leave."""
+    """Yield the servers in order of preference, each at its highest share."""
     # Data-parallel attention takes more weights, but stores no token twice.
     degrees = [default_tensor_parallel(view)]
     if sizes_sglang(view) and degrees != [1]:

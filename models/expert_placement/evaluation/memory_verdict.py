@@ -53,11 +53,8 @@ def shortfall_of(server: Server) -> Shortfall | None:
     if server.held_context < 1 and not (requests and admitted):
         return _too_long_request(server)
 
-    # If both the cache and the largest batch are too small, the smaller one is the limit.
     if requests and admitted is not None and admitted < with_margin(requests):
-        is_batch_smaller = workload.phase != "prefill" and server.batch_requests < admitted
-        if not is_batch_smaller or server.batch_requests >= requests:
-            return _too_few_requests(server, requests, admitted)
+        return _too_few_requests(server, requests, admitted)
     if server.held_context == server.held_share:
         return _too_long_request(server)
     return _too_small_pass(server)
@@ -80,11 +77,10 @@ def attention_layout(server: Server) -> str:
     return f"{'tensor' if server.tensor_parallel > 1 else 'data'}-parallel attention"
 
 
-def held_requests(server: Server) -> str:
-    """Return a phrase such as "240 requests of 4,096 tokens", for a cache of known capacity."""
+def held_requests(server: Server, requests: int) -> str:
+    """Return a phrase such as "240 requests of 4,096 tokens"."""
     workload = server.view.fields.workload
-    requests = counted(server.cache_requests or 0, "request")
-    held = f"{requests} of {counted(workload.context or 0, 'token')}"
+    held = f"{counted(requests, 'request')} of {counted(workload.context or 0, 'token')}"
     if workload.phase == "decode":
         held += f" with {ADMISSION_TOKENS} reserved for each"
     return held
@@ -168,7 +164,7 @@ def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
 
 
 def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall:
-    held = held_requests(server)
+    held = held_requests(server, server.capacity or 0)
     needed = with_margin(requests)
     reason = f"it holds {held}, but needs room for {needed:,} to run {requests:,} with {_MARGIN}"
     missing = counted(needed - admitted, "more request")

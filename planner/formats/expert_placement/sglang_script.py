@@ -71,13 +71,13 @@ def _comments(launch: Launch, nodes: int, repository: str | None) -> list[str]:
 
 
 def repository_of(written: Mapping[str, Any], model: Model) -> str | None:
-    """Return the id of the checkpoint that the user's input names, if it has the planned weights."""
+    """Return the id of the checkpoint that the input names, if it has the planned weights."""
     name = written_model_name(written)
     if name is None:
         return None
 
     if "/" in name:
-        repository = name
+        repository = name.strip()
         weight_format = named_format(name) or "BF16"
     else:
         # With further words, as in `deepseek-v3-0324`, a name means another checkpoint.

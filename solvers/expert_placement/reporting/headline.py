@@ -146,7 +146,7 @@ def _cache_rows(server: Server) -> Iterator[tuple[str, str]]:
     capacity = counted(server.cache_tokens, "token")
     requests = server.cache_requests
     if requests is not None:
-        capacity = f"{held_requests(server)} ({capacity} in all)"
+        capacity = f"{held_requests(server, requests)} ({capacity} in all)"
     yield "KV cache", f"{capacity} in SGLang, at a memory fraction of {server.share:g}"
 
     weights = f"{readable(server.weights, SIZE)} of weights"
@@ -155,6 +155,8 @@ def _cache_rows(server: Server) -> Iterator[tuple[str, str]]:
     settings = f"It has {8 * view.model.bytes_per_cached_value} bits per value, beside {weights}."
     yield "", settings if requests is not None else Aside(settings)
 
+    if view.fields.workload.running_requests and server.capacity != requests:
+        yield "", f"Its batches run at most {counted(server.batch_requests, 'request')}."
     if server.window_bytes and server.capacity:
         flags = f"--max-running-requests {server.capacity} --page-size {WINDOW_PAGE}"
         yield "", f"The pool for sliding windows is that of `{flags}`."

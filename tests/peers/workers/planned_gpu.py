@@ -21,7 +21,14 @@ CAPABILITIES = {
     "MI3[02]": (9, 4),
     "MI355": (9, 5),
 }
-MEMORY_MIB = {"A100-80G": 81920, "L40S": 46068, "H100": 81559, "H200": 143771, "B200": 183359}
+MEMORY_MIB = {
+    "A100-80G": 81920,
+    "L40S": 46068,
+    "H100": 81559,
+    "H200": 143771,
+    "B200": 183359,
+    "RTX-PRO-6000": 97887,
+}
 """What the driver reports, for the workers that get only a GPU's name."""
 H100 = {"name": "H100", "memory": 80 << 30}
 GPU = SimpleNamespace(multi_processor_count=132)

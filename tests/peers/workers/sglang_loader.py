@@ -9,7 +9,6 @@ Process groups, DeepEP and packages of GPU kernels are stand-ins; `check_deepep`
 """
 
 # ruff: noqa: E402
-import argparse
 import contextlib
 import os
 import sys
@@ -48,7 +47,7 @@ from sglang.srt.layers.moe.topk import TopK, TopKOutputFormat
 from sglang.srt.layers.quantization import QUANTIZATION_METHODS, Mxfp4Config
 from sglang.srt.mem_cache.kv_cache_configurator import KVCacheConfigurator
 from sglang.srt.model_loader import loader
-from sglang.srt.server_args import ServerArgs
+from sglang.srt.server_args import prepare_server_args
 
 
 @contextlib.contextmanager
@@ -61,6 +60,7 @@ def reported(gpu):
         "is_hopper_with_cuda_12_3": major == 9,
         "is_sm100": major == 10,
         "is_sm100_or_sm110": major == 10,
+        "is_sm120": major == 12,
         "is_blackwell": major >= 10,
         "device_sm": 10 * major + minor,
         "device_capability": (major, minor),
@@ -101,10 +101,8 @@ def replace_kernels():
 
 
 def server_args(folder, flags):
-    parser = argparse.ArgumentParser()
-    ServerArgs.add_cli_args(parser)
-    words = ["--model-path", str(folder), "--device", "cuda", *flags]
-    args = ServerArgs.from_cli_args(parser.parse_args(words))
+    """Return the checked arguments, as `sglang.launch_server` gets them, for the small model."""
+    args = prepare_server_args([*flags, "--model-path", str(folder), "--device", "cuda"])
     args.resolve_once()
     args.check_server_args()
     return args
@@ -210,7 +208,11 @@ def start(args, checkpoint, gpu):
     if checkpoint.precision == "FP8" and settings.moe_runner_backend == "flashinfer_trtllm":
         assert layer.num_experts % 4 == 0, "FlashInfer needs a multiple of four experts"
 
+    tables = expert_location.get_global_expert_location_metadata()
     return {
+        "map": tables.physical_to_logical_map.tolist(),
+        "node_rank": settings.node_rank,
+        "name": settings.served_model_name,
         "static_bytes": settings.mem_fraction_static * MEMORY_MIB[gpu] * 2**20,
         "gpus_per_node": settings.tp_size // settings.nnodes,
         "backend": settings.moe_a2a_backend,
