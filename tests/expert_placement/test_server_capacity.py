@@ -54,6 +54,11 @@ def test_an_overloaded_server_halves_its_batches():
     assert "it holds 71 requests" in shortfall_of(overloaded).reason
 
 
+def test_the_margin_does_not_decide_which_server_holds_the_most():
+    # Smaller batches run 4,096 requests, which is more than 95 % of these.
+    assert server("deepseek-v3", 2, context=579, requests=100_000).capacity == 4288
+
+
 @repeated("seed", range(200), quick=8, in_ci=40)
 def test_a_missed_load_reports_at_least_the_capacity_of_any_smaller_one(seed):
     draw = random.Random(seed)
