@@ -132,7 +132,7 @@ expert_placement:
   Request length: {path: workload.context, blank: such as 4096, hint: Tokens of the prompt and the output.}
   Load skew: {path: workload.synthetic.skew, hint: Standard deviation of the log load between experts; DeepSeek-V3 has about 0.7.}
   Load drift: {path: workload.synthetic.drift, hint: "The same between steps. To deploy a plan, drop a recording into the page."}
-  Weights: {path: model.weight_format, aliases: [model.bytes_per_weight], alias_values: {BF16: 2, FP8: 1}, is_folded: true, choices: {BF16: null, FP8: FP8}}
+  Weights: {path: model.weight_format, aliases: [model.bytes_per_weight], alias_values: {BF16: 2, FP8: 1}, is_folded: true, choices: {As published: null, BF16: BF16, FP8: FP8}}
   Cache format: {path: model.bytes_per_cached_value, is_folded: true, choices: {BF16: null, FP8: 1}}
   Goal:
     path: choose
