@@ -7,7 +7,7 @@ arrays as degrees, so conditions on degrees use `&`, `|` and `only_if`.
 
 "Trainer" is Hugging Face's. Under hybrid sharding (HSDP), a shard group that is smaller than all
 replicas divides one copy of the state. `recipe.as_exported`, which is on by default, means that a
-job is priced as this project's launch files for Megatron-LM 0.21 and TorchTitan 0.4 run it.
+job is priced as this project's launch files for Megatron-LM 0.21 and TorchTitan 0.5 run it.
 """
 
 from dataclasses import dataclass, replace
@@ -122,7 +122,7 @@ class Layout:
 
     @cached_property
     def follows_torchtitan(self) -> bool:
-        """Whether the costs are those of the exported recipe of TorchTitan 0.4."""
+        """Whether the costs are those of the exported recipe of TorchTitan 0.5."""
         return bool(self.recipe.as_exported) and self.framework == "torchtitan"
 
     @cached_property
@@ -254,7 +254,7 @@ class Layout:
     def overlaps_experts(self) -> bool:
         """Whether `overlap_experts` is set and the framework can do it in this layout.
 
-        The conditions are those of Megatron-Core 0.21; the trainer of TorchTitan 0.4 never can.
+        The conditions are those of Megatron-Core 0.21; the trainer of TorchTitan 0.5 never can.
         """
         # Megatron-Core cannot overlap if it recomputes the MoE block as a module. Nor can it under
         # full recomputation with FSDP or CUDA graphs, or under FSDP with partial CUDA graphs.

@@ -6,7 +6,7 @@ the framework and on `layout.sharding`: `none`, `optimizer`, `gradients` and `pa
 stages 0 to 3.
 
 With `recipe.as_exported`, the schedule is the one that the exported launch files run in
-Megatron-FSDP 0.21 or TorchTitan 0.4.0; `layout.follows_torchtitan` says that it is the latter.
+Megatron-FSDP 0.21 or TorchTitan 0.5.0; `layout.follows_torchtitan` says that it is the latter.
 `layout.pipeline` is the number of pipeline stages, so 1 means no pipeline.
 """
 

@@ -5,7 +5,7 @@ The rules are those of deepseek-ai/DeepEP at dd758ca (`README.md`, `csrc/legacy/
 
 - Megatron-LM 0.21 uses the throughput kernels of version 1, which also run inside an A100 node.
 - SGLang 1.0.1 adds the decoding kernels, and lets NVLink span the nodes of a rack.
-- TorchTitan 0.4 uses version 2, which has no fixed sizes of nodes and groups.
+- TorchTitan 0.5 uses version 2, which has no fixed sizes of nodes and groups.
 """
 
 from typing import Literal, NamedTuple

@@ -97,7 +97,7 @@ def test_a_torchtitan_pipeline_reduces_after_its_last_pass():
 
 
 def test_torchtitan_saved_activations_match_the_hand_count():
-    """In elements per token of a GPU, as the CPU tensors of TorchTitan 0.4 showed them."""
+    """In elements per token of a GPU, as the CPU tensors of TorchTitan 0.5 showed them."""
     residuals, gathered, attention, gate_and_up = 2 * 8, 2 * 2 * 8, 16 + 8, 2 * 12
     saved = residuals + gathered + attention + gate_and_up
     assert priced(**TITAN, context=1).layers[0].kept == 2 * 24 * (saved + 12)

@@ -127,7 +127,7 @@ def test_fsdp2_under_the_settings_of_a_recipe(run_worker, record_figures, tmp_pa
     compare(PLAIN, results, found, record_figures, tolerance=0)
 
 
-@needs("torchtitan", "0.4")
+@needs("torchtitan", "0.5")
 def test_torchtitans_trainer(run_worker, record_figures, tmp_path):
     cases = PLAIN | FURTHER
     results = exported(cases, tmp_path)

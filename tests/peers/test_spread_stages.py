@@ -109,7 +109,7 @@ def test_tensor_groups_stay_inside_their_nodes(tmp_path):
     }
 
 
-@needs("torchtitan", "0.4")
+@needs("torchtitan", "0.5")
 def test_torchtitans_mesh_has_the_planned_members(tmp_path):
     """The nodes are started as the recipe's first lines say, in the order of the host file."""
     result = pl.evaluate(two_pools(framework="torchtitan"), four_stages("east", "west"))

@@ -84,8 +84,8 @@ CONTROLS = {
 
 
 needs_torchtitan = pytest.mark.skipif(
-    not any(each.version.startswith("0.4.") for each in distributions(name="torchtitan")),
-    reason="needs torchtitan 0.4",
+    not any(each.version.startswith("0.5.") for each in distributions(name="torchtitan")),
+    reason="needs torchtitan 0.5",
 )
 
 

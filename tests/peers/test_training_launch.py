@@ -5,7 +5,6 @@
 
 # ruff: noqa: T201
 
-import itertools
 import json
 import math
 import random
@@ -223,7 +222,7 @@ def check_torchtitan(launch, report):
     assert chunks == [list(range(*span)) for span in launch.costs.chunk_ranges]
 
 
-@needs("torchtitan", "0.4")
+@needs("torchtitan", "0.5")
 @SOURCES
 @pytest.mark.parametrize("framework", ["torchtitan", None])
 def test_torchtitan_recipes(source, framework, run_worker, tmp_path):
@@ -236,7 +235,7 @@ def test_torchtitan_recipes(source, framework, run_worker, tmp_path):
         check_torchtitan(launch_of(result), report)
 
 
-@needs("torchtitan", "0.4")
+@needs("torchtitan", "0.5")
 def test_torchtitans_flavors_are_our_models(run_worker, tmp_path):
     results = {}
     for number, (name, flavor) in enumerate(FLAVORS.items()):
@@ -265,7 +264,7 @@ TINY = {
 TINY_EXPERTS = TINY | {"experts": 4, "experts_per_token": 2, "shared_feed_forward": 64}
 
 
-@needs("torchtitan", "0.4")
+@needs("torchtitan", "0.5")
 def test_torchtitan_builds_exactly_the_shards_that_we_allow(run_worker, tmp_path, monkeypatch):
     monkeypatch.setattr(
         "planner.formats.heterogeneous_training.torchtitan.recipe_obstacles", lambda *_: ()
@@ -315,7 +314,7 @@ def test_megatron_runs_an_iteration(run_worker, tmp_path):
     assert [report["losses"] for report in found] == [[chance] * 4, [chance] * 2]
 
 
-@needs("torchtitan", "0.4")
+@needs("torchtitan", "0.5")
 def test_torchtitan_trains_from_a_recipe(run_worker, tmp_path):
     latent = {"key_value_heads": 4, "key_value_rank": 32, "rope_size": 16, "dense_layers": [0]}
     jobs = [
@@ -332,48 +331,6 @@ def test_torchtitan_trains_from_a_recipe(run_worker, tmp_path):
         losses = report["losses"]
         assert losses[-1] < losses[0]
         assert report["tokens"] * plan.get("data", 1) == len(losses) * 8 * TINY["sequence"]
-
-
-RECIPES = {
-    "llama-3-8b": "--module llama3 --config llama3_8b",
-    "llama-3-70b": "--module llama3 --config llama3_70b",
-    "qwen3-1.7b": "--module qwen3 --config qwen3_1_7b",
-    "qwen3-32b": "--module qwen3 --config qwen3_32b",
-    "qwen3-30b": "--module qwen3 --config qwen3_30b_a3b",
-    "deepseek-v3": "--module deepseek_v3 --config deepseek_v3_671b",
-}
-"""Of TorchTitan 0.3; the first four are dense."""
-
-
-@needs("torchtitan", "0.3")
-@SOURCES
-def test_torchtitan_flags(source, run_worker, tmp_path):
-    models = list(RECIPES)[:4], list(RECIPES)[4:]
-
-    def with_plain_dispatcher(seed, names, framework):
-        """No flag selects another one, so the export would refuse such a plan."""
-        draws = (source(each, names, framework) for each in itertools.count(seed, PLANS))
-        return next(x for x in draws if x.instance.written["training"]["dispatcher"] == "alltoall")
-
-    results = exported(with_plain_dispatcher, "torchtitan", "torchtitan", ".txt", tmp_path, models)
-    launches = [launch_of(result) for result in results.values()]
-    for (path, result), launch in zip(results.items(), launches, strict=True):
-        recipe = RECIPES[result.instance.written["model"]["architecture"]]
-        path.write_text(f"{len(list(launch.ranks()))} {recipe} {path.read_text()}")
-    found = reports(run_worker, "torchtitan_flags.py", list(results))
-    checkpoints = {"none": "NoneType", "selective": "SelectiveAC.Config", "full": "FullAC.Config"}
-    for launch, report in zip(launches, found, strict=True):
-        layout = launch.layout()
-        degrees = "tensor", "pipeline", "data", "context", "expert", "global_batch", "micro_batch"
-        assert report == {name: getattr(layout, name) for name in degrees} | {
-            "shards": 1 if layout.sharding == "none" else layout.shards,
-            "sequence_parallel": layout.recipe.sequence_parallel or layout.tensor == 1,
-            "sequence": launch.sequence,
-            "has_narrow_moments": layout.recipe.optimizer_bytes == 8,
-            "recompute": checkpoints[layout.recompute],
-            "layers": launch.model.layers,
-            "chunks": chunk_layers(launch.plan) if layout.pipeline > 1 else None,
-        }
 
 
 # Jobs across fabrics. NCCL is not run: the tests read the `net_name` that each group asks for.
@@ -469,7 +426,7 @@ def test_only_sends_between_sites_take_sockets(run_worker, tmp_path):
     assert interleaved["losses"] == unpatched["losses"]
 
 
-@needs("torch", "2.15")
+@needs("torchtitan", "0.5")
 def test_torchtitans_sends_between_sites_take_sockets(run_worker, tmp_path):
     result = pl.evaluate(small_job(framework="torchtitan"), SMALL["pipeline"])
     (report,) = reports(

@@ -1,6 +1,6 @@
 """The bytes per token that were traced in each kind of layer of a job, in order of appearance.
 
-`tests/peers/test_layer_memory.py` repeats the traces in Megatron-Core 0.21 and TorchTitan 0.4.
+`tests/peers/test_layer_memory.py` repeats the traces in Megatron-Core 0.21 and TorchTitan 0.5.
 """
 
 from functools import partial

@@ -146,8 +146,8 @@ def test_batch_jobs_of_torchtitan_take_options_and_their_logs_are_read():
     result = pl.train(MODEL, "H100:2", batch=8, sequence=1000, framework="torchtitan").result
     result.save("plan.json")
     output = planner("planner trials plan.json --slurm --option hosts=gpu7")
-    assert "in a checkout of TorchTitan 0.4," in output
-    assert "This recipe needs TorchTitan 0.4" in Path("trials/trial-1.py").read_text()
+    assert "in a checkout of TorchTitan 0.5," in output
+    assert "This recipe needs TorchTitan 0.5" in Path("trials/trial-1.py").read_text()
     Path("sbatch").write_text('#!/bin/sh\nsh "$3" --on-node gpu7 > "$2"')
     Path("sbatch").chmod(0o755)
     shell(re.search("sbatch .*", output)[0], NODE_RANK="0")

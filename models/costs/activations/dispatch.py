@@ -1,6 +1,6 @@
 """What the token dispatcher of a mixture-of-experts layer holds beside the saved activations.
 
-The terms were traced in Megatron-Core 0.21 and TorchTitan 0.4 with the all-to-all dispatcher. They
+The terms were traced in Megatron-Core 0.21 and TorchTitan 0.5 with the all-to-all dispatcher. They
 also stand for DeepEP and HybridEP, which were not traced.
 """
 

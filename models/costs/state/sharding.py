@@ -157,7 +157,7 @@ def _sharded_by_fsdp(layout: Layout, size: _ParameterBytes, shards: Values, unit
 
 
 def _sharded_in_torchtitan(size: _ParameterBytes, whole_gradient: float) -> _ParameterBytes:
-    """Return the bytes per parameter that TorchTitan 0.4, which uses FSDP2, keeps in shards."""
+    """Return the bytes per parameter that TorchTitan 0.5, which uses FSDP2, keeps in shards."""
     weight, gradient, optimizer = size
 
     # In mixed precision, the weight shards have 32 bits and are cast as they are gathered. The

@@ -3,7 +3,7 @@
 `broken_rules` yields every rule that applies to a layout, with a flag for whether it is broken. The
 degrees may be numpy arrays, so that a search can test many layouts at once.
 
-The rules were read in the source of Megatron-Core 0.21.0 and TorchTitan 0.4.0, and `tests/peers`
+The rules were read in the source of Megatron-Core 0.21.0 and TorchTitan 0.5.0, and `tests/peers`
 compares them with those programs. Those of Hugging Face's Trainer follow the `trl` export. Other
 frameworks get the general rules only.
 """
@@ -42,7 +42,7 @@ def offered_shardings(recipe: Recipe) -> tuple[Sharding, ...]:
     """Return the shardings that a search tries by default for the framework of a recipe."""
     layout = Layout(recipe=recipe)
     if layout.follows_torchtitan:
-        # The job is priced as the exported recipe of TorchTitan 0.4 runs it. In that recipe,
+        # The job is priced as the exported recipe of TorchTitan 0.5 runs it. In that recipe,
         # "optimizer" stands for FSDP with `fsdp_defer_gradient_reduction`.
         return (*FSDP, "optimizer")
     return _SHARDINGS.get(layout.framework, ("optimizer", *FSDP))
@@ -56,7 +56,7 @@ def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[
     whether they exceed 1.
     """
     yield from rules_of_all_versions(model, sequence, layout)
-    if layout.follows_torchtitan:  # Only version 0.4 refuses uneven shards.
+    if layout.follows_torchtitan:  # Versions before 0.4 allow uneven shards.
         yield from even_shard_rules(model, layout)
 
 

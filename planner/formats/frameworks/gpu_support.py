@@ -1,6 +1,6 @@
 """The kernels that Megatron-LM and TorchTitan have on a plan's GPUs.
 
-The rules are those of Megatron-Core 0.21, Transformer Engine 2.21 and TorchTitan 0.4. A GPU of
+The rules are those of Megatron-Core 0.21, Transformer Engine 2.21 and TorchTitan 0.5. A GPU of
 unknown make is assumed to have every kernel.
 """
 

@@ -38,15 +38,12 @@ def test_zero_2_gathers_in_every_micro_batch():
     assert seconds(instance) == pytest.approx([27, 18.9], rel=0.02)
 
 
-def test_the_search_defers_the_reduction_on_a_slow_network(tmp_path, caplog):
+def test_the_search_defers_the_reduction_on_a_slow_network(tmp_path):
     result = pl.solve(on_ethernet("llama-3.2-1b", 1, 2048, 32))
     assert result.plan.effective_sharding == "optimizer"
     assert result.value < 27 / 8
     (recipe,) = pl.export(result, "torchtitan", tmp_path / "recipe.py")
     assert '"fsdp_defer_gradient_reduction": True' in recipe.read_text()
-    assert "reduces in every micro-batch" not in caplog.text
-    pl.export(result, "torchtitan", tmp_path / "flags.txt")
-    assert "reduces in every micro-batch" in caplog.text
 
 
 def test_the_chunked_loss_fits_a_long_sequence():

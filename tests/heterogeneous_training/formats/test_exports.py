@@ -1,5 +1,6 @@
 """Every launch file, read back as its consumer reads it."""
 
+import ast
 import csv
 import json
 import re
@@ -77,7 +78,10 @@ def test_megatron_and_torchtitan_get_the_planned_layer_partition(shipped, export
         (x, chunks) for x in result.metrics["stage_layers"]
     ]
     assert (found["recompute-num-layers"], found["sequence-parallel"]) == ([1], [])
-    parts = flags(*export(result, "torchtitan"))["parallelism.module-fqns-per-model-part"]
+
+    (recipe,) = export(result, "torchtitan")
+    parallelism = ast.literal_eval(re.search(r"PARALLELISM = (\{.*?\})", recipe, re.DOTALL)[1])
+    parts = [",".join(x) for x in parallelism["pipeline_parallel_module_fqns_per_model_part"]]
     assert ",".join(parts).split(",") == [
         "tok_embeddings",
         *(f"layers.{x}" for x in range(36)),

@@ -100,7 +100,7 @@ def test_a_missing_kernel_is_refused(gpu, model, training, change, export):
 )
 def test_a_recipe_names_its_flash_attention(gpu, context, packages, export):
     recipe = export(on_gpu(gpu, plan={"context": context}, framework="torchtitan"), "torchtitan")
-    assert f"Required packages: PyTorch 2.15{packages}." in head_of(recipe)
+    assert f"Required packages: PyTorch 2.16{packages}." in head_of(recipe)
 
 
 @pytest.mark.parametrize(("gpu", "backend"), [("A100-80G", "flex"), ("H100", "varlen")])

@@ -161,8 +161,6 @@ WITHOUT_SETTING = {
     ("megatron", "start.sh"): NOT_TORCHTITAN,
     ("sbatch", "job.sbatch"): NOT_TORCHTITAN,
     ("torchtitan", "recipe.py"): TORCHTITAN | {"framework": NOT_TORCHTITAN["framework"]},
-    ("torchtitan", "flags.txt"): TORCHTITAN
-    | dict.fromkeys(("as_exported", "loss_chunks"), "those of the user's base recipe apply"),
     ("flagscale", "config.yaml"): DENSE_ONLY | {"flash_attention": "Transformer Engine chooses"},
     ("holmes", "clusters.json"): DENSE_ONLY,
     ("deepspeed-pipeline", "config.json"): DENSE_ONLY,

@@ -158,18 +158,17 @@ def test_the_script_starts_torchrun_with_the_same_arguments(export, tmp_path):
     assert "Set NODE_RANK" in start("2").stderr
 
 
-def test_torchtitans_flags_follow_the_plan(export, caplog):
+def test_torchtitans_recipe_follows_a_plan_for_megatron(export, caplog):
     changes = "training.sequence_parallel=false", "training.optimizer_bytes=8"
-    expected = {
-        "training.seq-len": "4096",
-        "training.disable-cuda-graphs": "",
-        "parallelism.no-enable-sequence-parallel": "",
-        "parallelism.data-parallel-shard-degree": "2",
-        "optimizer.implementation": "fused_opt_states_bf16",
-    }
-    line = export(LLAMA, TWO_STAGES, "torchtitan", changes=changes)
-    assert flags(line).items() >= expected.items()
-    assert "Flags for TorchTitan 0.3" in caplog.text
+    expected = (
+        "SEQUENCE = 4096",
+        "disable_accelerator_graphs=True",
+        '"enable_sequence_parallel": False',
+        '"data_parallel_shard_degree": 2',
+        'moment_dtype="bfloat16"',
+    )
+    text = export(LLAMA, TWO_STAGES, "torchtitan", "recipe.py", changes)
+    assert [each for each in expected if each not in text] == []
     assert "predicted for `megatron`" in caplog.text
 
 
@@ -180,7 +179,7 @@ def test_torchtitans_flags_follow_the_plan(export, caplog):
 def test_torchtitans_recipe_has_the_planned_model(export, changes, builder):
     plan = pipeline([17, 15], 2, data=8, sharding="parameters", shard_group=4, micro_batch=2)
     text = export(job("llama-3-8b", framework="torchtitan"), plan, "torchtitan", "r.py", changes)
-    assert text.startswith("# A recipe for TorchTitan 0.4 and a world size of 32")
+    assert text.startswith("# A recipe for TorchTitan 0.5 and a world size of 32")
     assert builder in text
     constants = {
         x.targets[0].id: x.value for x in ast.parse(text).body if isinstance(x, ast.Assign)
@@ -205,7 +204,7 @@ def test_torchtitans_recipe_has_the_planned_model(export, changes, builder):
 @pytest.mark.parametrize(
     ("changes", "format", "name", "words"),
     [
-        (["model.tied=true"], "torchtitan", "out.txt", "`model.tied`.*framework=torchtitan"),
+        (["model.tied=true"], "torchtitan", "out.py", "`model.tied`.*framework=torchtitan"),
         (
             ["model.gated=false"],
             "torchtitan",
@@ -225,7 +224,7 @@ def test_a_refused_export_writes_no_file(export, tmp_path, changes, format, name
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize("name", ["torchtitan.py", "plan.1.py"])
+@pytest.mark.parametrize("name", ["torchtitan.py", "plan.1.py", "flags.txt"])
 def test_a_recipe_that_cannot_be_imported_says_so(export, name):
     assert "# Rename the file to `recipe.py`" in export(LLAMA, TWO_STAGES, "torchtitan", name)
 

@@ -62,7 +62,6 @@ def test_trl_saves_at_the_priced_interval(tmp_path):
         ("megatron", "arguments.txt", "megatron"),
         ("sbatch", "job.sbatch", "megatron"),
         ("sbatch", "job.sbatch", "transformers"),
-        ("torchtitan", "flags.txt", "torchtitan"),
         ("flagscale", "config.yaml", "megatron"),
         ("holmes", "clusters.json", "megatron"),
         ("deepspeed-pipeline", "config.json", "megatron"),

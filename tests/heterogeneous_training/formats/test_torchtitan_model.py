@@ -13,17 +13,17 @@ from launch_plans import job, pipeline
 import planner as pl
 from planner.models.descriptions.transformer import Transformer
 
-INSTALL = "pip install torchtitan==0.4.0 tokenizers==0.23.3"
+INSTALL = "pip install torchtitan==0.5.0 tokenizers==0.23.3"
 
 
 @pytest.fixture
 def export(tmp_path):
     """Return a function that gives the exported text for a model of the catalog, with changes."""
 
-    def text(name, file="recipe.py", **changes):
+    def text(name, **changes):
         instance = job({"architecture": name} | changes, framework="torchtitan")
         result = pl.evaluate(instance, pipeline([Transformer.named(name).layers]))
-        return pl.export(result, "torchtitan", tmp_path / file)[0].read_text()
+        return pl.export(result, "torchtitan", tmp_path / "recipe.py")[0].read_text()
 
     return text
 
@@ -52,7 +52,7 @@ def test_a_flavor_does_not_replace_the_given_rope_base(export):
 
 
 def test_only_llama_3_1_has_rope_scaling(export):
-    expected = {"ROPE_BASE": "500000.0", "scaling": "'llama'", "scaling_factor": "8.0"}
+    expected = {"ROPE_BASE": "500000.0", "factor": "8.0", "high_freq_factor": "4.0"}
     assert values(export("llama-3.1-8b")).items() >= expected.items()
     assert "scaling" not in values(export("llama-3-8b"))
 
@@ -78,7 +78,7 @@ def test_the_deepseek_v3_recipe_has_sigmoid_group_limited_routing(export):
         "num_limited_groups": "4",
         "route_scale": "2.5",
         "load_balance_coeff": "0.001",
-        "rope_factor": "40.0",
+        "factor": "40.0",
         "mscale": "1.0",
     }
     assert values(export("deepseek-v3")).items() >= expected.items()
@@ -118,12 +118,6 @@ def test_a_model_without_settings_exports_with_a_warning_about_assumed_rope(expo
     assert "assumes RoPE base 10,000" in caplog.text
 
 
-def test_the_flags_say_which_model_their_recipe_needs(export, caplog):
-    export("qwen3-30b", "flags.txt")
-    for part in ('"layers": 48', '"rope_base": 1000000.0', '"qk_norm": "head"', "must balance"):
-        assert part in caplog.text
-
-
 def test_a_checkpoint_that_the_adapter_cannot_load_is_noted(export, caplog):
     export("llama-3.1-8b")
     assert "convert a checkpoint" not in caplog.text
@@ -132,15 +126,8 @@ def test_a_checkpoint_that_the_adapter_cannot_load_is_noted(export, caplog):
 
 
 @pytest.mark.parametrize("changes", [{}, {"settings": None}], ids=["blocks", "flavor"])
-def test_attention_with_sinks_gets_no_flags(export, changes):
-    with pytest.raises(pl.CapabilityError, match=r"wrong gradients; name the output FILE\.py"):
-        export("gpt-oss-20b", "flags.txt", **changes)
-
-
-def test_a_model_that_gets_a_recipe_but_no_flags_lists_the_export():
-    instance = job({"architecture": "gpt-oss-20b"}, framework="torchtitan")
-    result = pl.evaluate(instance, pipeline([Transformer.named("gpt-oss-20b").layers]))
-    assert "torchtitan" in [each.name for each in pl.applicable_exports(result)]
+def test_attention_with_sinks_gets_flex_attention(export, changes):
+    assert values(export("gpt-oss-20b", **changes))["attn_backend"] == "'flex'"
 
 
 def test_the_head_and_the_notes_name_the_versions_that_the_peer_tests_train_with(export, caplog):
@@ -149,18 +136,20 @@ def test_the_head_and_the_notes_name_the_versions_that_the_peer_tests_train_with
     assert INSTALL in caplog.text
 
     peers = tomllib.loads((Path(__file__).parents[2] / "peers/environments.toml").read_text())
-    assert set(INSTALL.split()[2:]) <= set(peers["environments"]["launch"]["packages"])
+    tested = peers["environments"]["cpu"]
+    assert set(INSTALL.split()[2:]) <= {*tested["packages"], *tested["without_deps"]}
 
 
 @pytest.mark.parametrize("changes", [{}, {"settings": None}], ids=["blocks", "flavor"])
 def test_another_release_stops_the_recipe_before_its_other_imports(export, monkeypatch, changes):
     recipe = export("llama-3.1-8b", **changes)
-    config = SimpleNamespace(TrainingConfig=SimpleNamespace(steps=10_000))
+    config = SimpleNamespace()
+    monkeypatch.setitem(sys.modules, "torchtitan", SimpleNamespace(config=config))
     monkeypatch.setitem(sys.modules, "torchtitan.config", config)
-    with pytest.raises(SystemExit, match=f"^This recipe needs TorchTitan 0.4, .*: {INSTALL}$"):
+    with pytest.raises(SystemExit, match=f"^This recipe needs TorchTitan 0.5, .*: {INSTALL}$"):
         exec(recipe, {})
 
-    # With the field of version 0.4, the first import and the check pass.
-    config.TrainingConfig.max_context_length = 2048
+    # With the class of version 0.5, the first import and the check pass.
+    config.PrecisionConfig = object
     first_import, check, *_ = ast.parse(recipe).body
     exec(ast.unparse(ast.Module([first_import, check], [])), {})

@@ -1,4 +1,4 @@
-"""Lets Megatron-Core 0.21 and TorchTitan 0.4 be imported with PyTorch 2.13.
+"""Lets Megatron-Core 0.21 and TorchTitan 0.5 be imported with PyTorch 2.13.
 
 Import this before them. It supplies names that they import, and changes nothing that they compute.
 """

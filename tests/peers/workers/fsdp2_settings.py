@@ -1,6 +1,6 @@
 """Counts the collectives of plain FSDP2 under the settings of a TorchTitan recipe.
 
-It needs only PyTorch. The recipe is read, not run: units and calls follow TorchTitan 0.4's trainer
+It needs only PyTorch. The recipe is read, not run: units and calls follow TorchTitan 0.5's trainer
 for a plan without a pipeline or a chunked loss. FILE.units lists the parameters of each
 unit. The process group is a fake one, which sends nothing.
 """
@@ -48,8 +48,8 @@ def report(path):
         "mesh": mesh if shape[0] > 1 else mesh["shard"],
         "reshard_after_forward": parallelism["fsdp_reshard_after_forward"] == "always",
         "mp_policy": MixedPrecisionPolicy(
-            param_dtype=getattr(torch, settings["mixed_precision_param"]),
-            reduce_dtype=getattr(torch, settings["mixed_precision_reduce"]),
+            param_dtype=getattr(torch, settings["param_dtype"]),
+            reduce_dtype=getattr(torch, settings["reduce_dtype"]),
         ),
     }
     model = nn.Sequential(*map(Unit, json.loads(path.with_suffix(".units").read_text())))

@@ -1,4 +1,4 @@
-"""Reports what TorchTitan 0.4 makes of each recipe: its settings, and its model on every stage.
+"""Reports what TorchTitan 0.5 makes of each recipe: its settings, and its model on every stage.
 
 The model is built, split and sharded as the trainer does it, on the meta device and with a fake
 process group.
@@ -35,7 +35,7 @@ def stage_of(config, rank, gpus):
         world_size=gpus,
         enable_sequence_parallel=degrees.enable_sequence_parallel,
     )
-    dtype = TORCH_DTYPE_MAP[config.training.dtype]
+    dtype = TORCH_DTYPE_MAP[config.precision.dtype]
     with context.activate_spmd(), torch.device("meta"), set_default_dtype(dtype):
         model = config.model.build()
     parameters = sum(
@@ -43,15 +43,16 @@ def stage_of(config, rank, gpus):
     )
     common = {
         "parallelism_context": context,
-        "training": config.training,
+        "precision": config.precision,
         "parallelism": degrees,
         "activation_remat": config.activation_remat,
         "dump_folder": config.dump_folder,
-        "local_compile_regions": config.model.local_compile_regions,
+        "local_compile": config.model.local_compile,
     }
     if context.pp_enabled:
         _, parts, _, _ = model.pipeline(
             device=torch.device("cpu"),
+            training=config.training,
             model_config=config.model,
             loss_fn=config.loss.build(),
             **common,
@@ -87,11 +88,11 @@ def report(path):
         "shards": degrees.data_parallel_shard_degree * degrees.context_parallel_degree,
         "reshard": degrees.fsdp_reshard_after_forward,
         "sequence_parallel": degrees.enable_sequence_parallel,
-        "sequence": training.max_context_length,
+        "sequence": config.model.max_context_length,
         "micro_batch_tokens": training.num_tokens_per_microbatch_per_dp_rank,
         "tokens": training.num_tokens_per_train_step,
         "pipeline_micro_batches": degrees.num_pp_microbatches,
-        "reduction": training.mixed_precision_reduce,
+        "reduction": config.precision.reduce_dtype,
         "moments": config.optim.optimizer.optimizers[0].moment_dtype,
         "remat": type(config.activation_remat).__name__,
         "parameters": built[0][0],

@@ -12,7 +12,7 @@ from reports import report_each
 stand_in_for("torchao")  # TorchTitan looks for it when it is imported.
 
 from torchtitan.config.transform import quantization  # noqa: E402
-from torchtitan.distributed import cuda_graph  # noqa: E402
+from torchtitan.distributed import accelerator_graph  # noqa: E402
 from torchtitan.models.common import attn_gym  # noqa: E402
 from torchtitan.models.common.attention import attention  # noqa: E402
 from torchtitan.trainer import Trainer  # noqa: E402, F401  (imported once, before the forks)
@@ -35,14 +35,14 @@ def install_packages(head):
 def report(path):
     command = json.loads(path.read_text(encoding="utf-8"))
     planned_gpu.attach(**command["gpu"])
-    cuda_graph.utils.device_type = "cuda"
+    accelerator_graph.utils.device_type = "cuda"
     install_packages(command["head"])
 
     config = runpy.run_path(command["recipe"])["plan"]()
     with torch.device("meta"):
         config.model.build()
-    is_asked = not config.training.disable_cuda_graphs
-    return {"captures_graphs": is_asked and cuda_graph.cuda_graphs_supported()}
+    is_asked = not config.training.disable_accelerator_graphs
+    return {"captures_graphs": is_asked and accelerator_graph.accelerator_graphs_supported()}
 
 
 report_each(report)

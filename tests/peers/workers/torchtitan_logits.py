@@ -40,7 +40,7 @@ def varlen(self, query, key, value, *, attention_metadata, scale=None, out_trans
     places = torch.arange(len(query))
     documents = torch.bucketize(places, attention_metadata.cu_seq_q, right=True)
     distance = places[:, None] - places
-    left, right = (len(query) if side < 0 else side for side in self.window_size)
+    left, right = (len(query) if side < 0 else side for side in attention_metadata.window_size)
     is_visible = (documents[:, None] == documents) & (distance <= left) & (distance >= -right)
     by_head = (each.transpose(0, 1) for each in (query, key, value))
     output, sums = (each.transpose(0, 1) for each in attend(*by_head, is_visible, scale))

@@ -78,9 +78,9 @@ def parallel_model(config, context, folder):
     model._apply_fsdp = lambda **_: None
     model.parallelize(
         parallelism_context=context,
-        training=config.training,
+        precision=config.precision,
         parallelism=config.parallelism,
-        local_compile_regions=config.model.local_compile_regions,
+        local_compile=config.model.local_compile,
         activation_remat=config.activation_remat,
         dump_folder=folder,
     )

@@ -1,4 +1,4 @@
-"""The rules of TorchTitan on parallel layouts, as read in the source of version 0.4.0.
+"""The rules of TorchTitan on parallel layouts, as read in the source of version 0.5.0.
 
 The degrees may be numpy arrays, which is why conditions on them are joined by `&`.
 """
@@ -46,7 +46,7 @@ def torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
 
 
 def even_shard_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
-    """Yield the rules that the weights of TorchTitan 0.4 divide into equal shards.
+    """Yield the rules that the weights of TorchTitan 0.5 divide into equal shards.
 
     FSDP pads only the first dimension of a weight. TorchTitan stacks the gate and up projections,
     or the experts, along that dimension and shards along another, which must thus divide evenly.

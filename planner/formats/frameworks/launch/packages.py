@@ -48,9 +48,9 @@ def megatron_packages(job: "MegatronJob") -> Iterator[str]:
 
 
 def torchtitan_packages(job: "TorchTitanJob", model: "Transformer", sequence: int) -> Iterator[str]:
-    """Yield what TorchTitan 0.4 imports for a recipe."""
+    """Yield what TorchTitan 0.5 imports for a recipe."""
     recipe = job.layout.recipe
-    yield "PyTorch 2.15"
+    yield "PyTorch 2.16"
 
     if job.attention_backend(model, sequence) == "varlen":
         generations = {generation_of(pool.gpu.name) for pool in job.pools}

@@ -1,4 +1,4 @@
-"""Python source for the attention of a model in TorchTitan 0.4, with its RoPE.
+"""Python source for the attention of a model in TorchTitan 0.5, with its RoPE.
 
     def rope():
         return ComplexRoPE.Config(dim=128, max_context_length=SEQUENCE, theta=ROPE_BASE)
@@ -98,8 +98,13 @@ def _rope(model: "Transformer") -> Snippet:
     advice = ""
     if model.settings is None and family is DELTA_NET:
         advice = "  # Adjust: the dimensions of a head with RoPE."
-    options = _scaling_options(scaling) if scaling else {}
-    option_lines = "".join(f"        {option}={value},\n" for option, value in options.items())
+
+    scaling_argument = ""
+    if scaling:
+        scaling_config = _scaling_config(scaling)
+        imports += scaling_config.imports
+        scaling_argument = f"        scaling={scaling_config.text},\n"
+
     text = f"""\
 {subclass}\
 def rope():
@@ -107,7 +112,7 @@ def rope():
         dim={rotated_width},{advice}
         max_context_length=SEQUENCE,
         theta=ROPE_BASE,
-{option_lines}\
+{scaling_argument}\
     )
 """
     return Snippet(imports, text)
@@ -132,28 +137,30 @@ class ModelRoPE({base_class}):
 '''
 
 
-def _scaling_options(scaling: "RopeScaling") -> dict[str, object]:
-    """Return the arguments of TorchTitan's RoPE for a scaling; the values are Python source."""
+def _scaling_config(scaling: "RopeScaling") -> Snippet:
+    """Return an expression for the scaling of RoPE's frequencies."""
+    options: dict[str, object] = {"factor": scaling.factor}
     if scaling.kind == "yarn":
-        return {
-            "scaling": '"yarn"',
-            "rope_factor": scaling.factor,
+        options |= {
             "original_seq_len": scaling.original_context,
             "beta_fast": scaling.beta_fast,
             "beta_slow": scaling.beta_slow,
             "truncate": scaling.truncate,
         }
-
-    options = {"scaling": '"llama"', "scaling_factor": scaling.factor}
-    if scaling.kind == "linear":
+    elif scaling.kind == "linear":
         # Llama's scaling divides all frequencies whose wavelength exceeds the original context.
         # With a context of one token, that is every frequency, as in linear scaling.
-        return options | {"original_max_position_embeddings": 1}
-    return options | {
-        "original_max_position_embeddings": scaling.original_context,
-        "low_freq_factor": scaling.low_frequency_factor,
-        "high_freq_factor": scaling.high_frequency_factor,
-    }
+        options |= {"original_max_position_embeddings": 1}
+    else:
+        options |= {
+            "original_max_position_embeddings": scaling.original_context,
+            "low_freq_factor": scaling.low_frequency_factor,
+            "high_freq_factor": scaling.high_frequency_factor,
+        }
+
+    class_name = "YaRNScalingConfig" if scaling.kind == "yarn" else "Llama3ScalingConfig"
+    lines = "".join(f"            {option}={value},\n" for option, value in options.items())
+    return Snippet([f"{COMMON}.rope:{class_name}"], f"{class_name}(\n{lines}        )")
 
 
 def _yarn_magnitude(scaling: "RopeScaling", weight: float = 1) -> float:
@@ -193,14 +200,9 @@ def _gqa(model: "Transformer", sequence: int, backend: str) -> Snippet:
     # layers n - 1, 2n - 1, ... have no window.
     window_lines = ""
     if model.window and model.window < sequence:
-        if backend == "flex":
-            kernel = "SlidingWindowFlexInnerAttention"
-            size = str(model.window)
-        else:
-            kernel = "VarlenInnerAttention"
-            size = f"({model.window - 1}, 0)"  # Tokens before and after the query.
+        kernel = f"SlidingWindow{backend.capitalize()}InnerAttention"
         imports.append(f"{COMMON}.attention:{kernel}")
-        window_lines = f"    core = {kernel}.Config(window_size={size})\n"
+        window_lines = f"    core = {kernel}.Config(sliding_window_size={model.window})\n"
         if model.full_attention_every:
             window_lines = f"    if (layer + 1) % {model.full_attention_every}:\n    {window_lines}"
 
@@ -285,7 +287,7 @@ def _delta_net(model: "Transformer", backend: str) -> Snippet:
     text = f"""\
 def attention(layer, split):
     if {is_linear_layer}:
-        config = flavors._qwen35_deltanet_config(
+        config = flavors.make_qwen35_deltanet_config(
             layer_id=layer,
             dim=HIDDEN,
             n_key_heads={model.linear_key_heads},

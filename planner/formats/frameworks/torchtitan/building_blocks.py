@@ -1,4 +1,4 @@
-"""Writes Python source that puts a model together from the building blocks of TorchTitan 0.4.
+"""Writes Python source that puts a model together from the building blocks of TorchTitan 0.5.
 
 The source defines constants, the functions `norm`, `attention` and `feed_forward`, and finally
 `model_config(parallelism)`, which uses them. The file around it defines `SEQUENCE`.
@@ -42,7 +42,7 @@ def model_from_blocks(model: "Transformer", sequence: int, backend: str) -> Snip
     imports = [
         "functools:partial",
         "torch.nn:init",
-        f"{COMMON}:Embedding",
+        f"{COMMON}:VocabParallelEmbedding",
         f"{COMMON}:Linear",
         f"{COMMON}:config_utils",
         f"{COMMON}:decoder_sharding",
@@ -95,14 +95,14 @@ def model_config(parallelism):
         dim=HIDDEN,
         vocab_size=VOCABULARY,
         enable_weight_tying={model.tied},
-        tok_embeddings=Embedding.Config(
+        tok_embeddings=VocabParallelEmbedding.Config(
             num_embeddings=VOCABULARY,
             embedding_dim=HIDDEN,
             param_init=MATRIX,
             sharding_config=decoder_sharding.token_embedding_sharding_config(**split),
         ),
         layers=layers,
-        norm=norm(decoder_sharding.pre_lm_head_norm_sharding_config(**split)),
+        norm=norm(decoder_sharding.norm_sharding_config(**split)),
         lm_head=Linear.Config(
             in_features=HIDDEN,
             out_features=VOCABULARY,

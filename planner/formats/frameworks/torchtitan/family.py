@@ -1,4 +1,4 @@
-"""The model class of TorchTitan 0.4 that fits a model, and the settings that each can build.
+"""The model class of TorchTitan 0.5 that fits a model, and the settings that each can build.
 
 TorchTitan has one model class for each *family* of published models. A model is assigned to the
 closest family. Its *settings* (RoPE, norms, biases and router, beyond the shape) are then checked

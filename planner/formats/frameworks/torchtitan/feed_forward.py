@@ -1,4 +1,4 @@
-"""Writes the Python source of a model's feed-forward blocks and experts for TorchTitan 0.4.
+"""Writes the Python source of a model's feed-forward blocks and experts for TorchTitan 0.5.
 
 The source is one function, `feed_forward(layer, split)`, where `split` holds the keyword argument
 for sequence parallelism. The file around it defines `HIDDEN`, `PARALLELISM` and the initialisers

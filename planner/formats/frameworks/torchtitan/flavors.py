@@ -1,4 +1,4 @@
-"""The models that TorchTitan 0.4 predefines, called *flavours*, and the one that fits a shape."""
+"""The models that TorchTitan 0.5 predefines, called *flavours*, and the one that fits a shape."""
 
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -7,7 +7,7 @@ if TYPE_CHECKING:
 
 
 class Flavor(NamedTuple):
-    """A model that TorchTitan 0.4 defines."""
+    """A model that TorchTitan 0.5 defines."""
 
     family: str
     """A package in `torchtitan.models`."""

@@ -1,10 +1,4 @@
-"""A parallel layout in TorchTitan's terms, and its command-line flags for version 0.3.
-
-    --training.local-batch-size 2 --parallelism.tensor-parallel-degree 2 activation-checkpoint:full
-
-Version 0.4 is configured by a Python module instead, which is written elsewhere. It uses the same
-degrees, number formats and pipeline modules from `TorchTitanJob`.
-"""
+"""A parallel layout in TorchTitan's terms: degrees, number formats and pipeline modules."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -12,7 +6,6 @@ from itertools import accumulate, pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
 from planner.formats.frameworks.gpu_support import any_precedes, missing_on
-from planner.formats.frameworks.megatron.layout import arguments
 from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, other_bytes
 from planner.formats.frameworks.torchtitan.family import GPT_OSS, family_of
 from planner.formats.frameworks.torchtitan.flavors import flavor_of
@@ -53,11 +46,11 @@ that copy as the parameter. So (2, 4, 12) and (4, 4, 8) have the same formats.
 """
 
 
-def needs_flex_attention(model: "Transformer", sequence: int) -> bool:
-    """Return whether TorchTitan builds a model as gpt-oss, whose gradients `varlen` gets wrong.
+def _needs_flex_attention(model: "Transformer", sequence: int) -> bool:
+    """Return whether TorchTitan builds a model as gpt-oss, which has attention sinks.
 
-    Attention sinks scale the output by a function of the log-sum-exp. `varlen` drops the gradient
-    of that, which belongs to the queries and keys.
+    Sinks scale the output by a function of the log-sum-exp. `varlen` has the gradient of that only
+    with FlashAttention 4, and otherwise refuses to train.
     """
     flavor = flavor_of(model, sequence)
     package = flavor.family if flavor else family_of(model).package
@@ -124,7 +117,7 @@ class TorchTitanJob:
         if self.layout.context > 1:
             return "flex"
 
-        if needs_flex_attention(model, sequence):
+        if _needs_flex_attention(model, sequence):
             return "flex"
 
         # Before Hopper, `varlen` is FlashAttention 2, whose queries and values have one width.
@@ -134,7 +127,7 @@ class TorchTitanJob:
         return "varlen"
 
     def obstacles(self) -> Iterator[Obstacle]:
-        """Yield what neither version can do, each with the values of `--set` that avoid it.
+        """Yield what TorchTitan cannot do, each with the values of `--set` that avoid it.
 
         With an obstacle that is not fatal the job would start, but miss the planned time or memory.
         """
@@ -156,79 +149,3 @@ class TorchTitanJob:
         elif layout.recipe.cuda_graphs == "full":  # On ROCm, TorchTitan silently skips the capture.
             lacking = [pool for pool in self.pools if is_amd(pool.gpu.name)]
             yield from missing_on(lacking, "CUDA graphs", "training.cuda_graphs=none")
-
-    def flag_obstacles(self) -> Iterator[Obstacle]:
-        """Yield what version 0.3 cannot do, or not by flags."""
-        layout = self.layout
-        yield from self.obstacles()
-        if layout.recipe.precision != "bf16":
-            yield Obstacle(f"`{layout.recipe.precision}` by flags", ("training.precision=bf16",))
-        if layout.expert > 1 and layout.recipe.dispatcher != "alltoall":
-            what = f"`{layout.recipe.dispatcher}` by flags"
-            yield Obstacle(what, ("training.dispatcher=alltoall",))
-        if self.dtypes.reduction != "float32" and layout.pipeline > 1:
-            # No flag selects a 2-byte reduction. A pipeline stage keeps whole gradients in the
-            # format of their reduction, so they would take 4 bytes instead of the planned 2.
-            yield Obstacle("2-byte gradients on several stages", USUAL_BYTES, is_fatal=False)
-        if layout.recipe.cuda_graphs == "full" and (layout.pipeline > 1 or layout.expert > 1):
-            what = "CUDA graphs with several stages or expert parallelism"
-            yield Obstacle(what, ("training.cuda_graphs=none",))
-
-    def flags(self, sequence: int | None) -> str:
-        """Return the flags that override a job of TorchTitan 0.3, as one line.
-
-        `sequence` is the sequence length. It is `None` if the plan comes from measured profiles,
-        and not from the cost model.
-        """
-        layout = self.layout
-
-        # A pipeline divides the local batch into micro-batches. Without a pipeline, the trainer
-        # accumulates the gradients of several local batches up to the global batch.
-        local_batch = layout.micro_batch
-        if layout.pipeline > 1:
-            local_batch *= layout.micro_batches
-        settings: dict[str, object] = {
-            "training.global_batch_size": layout.global_batch,
-            "training.local_batch_size": local_batch,
-            "training.seq_len": sequence,
-            "training.dtype": self.dtypes.state,
-        }
-
-        # A switch is turned off by its name with `no_` in front.
-        if layout.recipe.cuda_graphs == "full":
-            settings["training.no_disable_cuda_graphs"] = True
-        else:
-            settings["training.disable_cuda_graphs"] = True
-        if self.dtypes.has_16_bit_moments:
-            settings["optimizer.implementation"] = "fused_opt_states_bf16"
-
-        # Asynchronous tensor parallelism (`overlaps_tensor`) needs the compiler. A job also needs
-        # it to reach the time that our cost model predicts, which was calibrated on compiled runs.
-        is_predicted_for_torchtitan = layout.framework == "torchtitan" and sequence is not None
-        if layout.overlaps_tensor or is_predicted_for_torchtitan:
-            settings["compile.enable"] = True
-            settings["compile.components"] = "model,loss"
-        settings["compile.enable_async_tensor_parallel"] = layout.overlaps_tensor
-
-        for name, value in self._parallelism_flags().items():
-            settings[f"parallelism.{name}"] = value
-        # Settings that are `False` or `None` get no flag.
-        line = arguments({name: value for name, value in settings.items() if value})
-        return f"{line.rstrip()} activation-checkpoint:{layout.recompute}\n"
-
-    def _parallelism_flags(self) -> dict[str, object]:
-        """Return the flags of the section `parallelism`, by their names within it."""
-        layout = self.layout
-        flags: dict[str, object] = {**self.degrees()}
-        if layout.pipeline > 1:
-            flags["module_fqns_per_model_part"] = [",".join(part) for part in self.modules()]
-            flags["pipeline_parallel_schedule"] = self.schedule
-            flags["pipeline_parallel_microbatch_size"] = layout.micro_batch
-
-        # With one tensor rank the switch has no effect, so it stays on.
-        if layout.recipe.sequence_parallel or layout.tensor == 1:
-            flags["enable_sequence_parallel"] = True
-        else:
-            flags["no_enable_sequence_parallel"] = True
-        flags["fsdp_reshard_after_forward"] = self.reshard
-        return flags

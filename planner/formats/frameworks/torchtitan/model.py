@@ -1,4 +1,4 @@
-"""Python source that builds a model in TorchTitan 0.4 from its shape and its settings.
+"""Python source that builds a model in TorchTitan 0.5 from its shape and its settings.
 
     def model_config(parallelism):
         return build_model_config("8B", parallelism=parallelism, seq_len=SEQUENCE, ...)

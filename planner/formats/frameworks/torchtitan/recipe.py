@@ -1,4 +1,4 @@
-"""Writes a recipe of TorchTitan 0.4: a Python module whose function `plan` returns the whole job.
+"""Writes a recipe of TorchTitan 0.5: a Python module whose function `plan` returns the whole job.
 
     PARALLELISM = {"tensor_parallel_degree": 2, "data_parallel_shard_degree": 4, ...}
 
@@ -21,22 +21,22 @@ from planner.formats.frameworks.torchtitan.attention import Snippet
 from planner.formats.frameworks.torchtitan.imports import import_lines, imported_name
 from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
 from planner.formats.frameworks.torchtitan.model import model_source
-from planner.formats.frameworks.torchtitan.transforms import quantisation_source, transforms_source
+from planner.formats.frameworks.torchtitan.transforms import transforms_source
 
 if TYPE_CHECKING:
     from planner.models.costs.layout import Layout
     from planner.models.descriptions.transformer import Transformer
 
 
-VERSION = "TorchTitan 0.4"
-INSTALL_COMMAND = "pip install torchtitan==0.4.0 tokenizers==0.23.3"
+VERSION = "TorchTitan 0.5"
+INSTALL_COMMAND = "pip install torchtitan==0.5.0 tokenizers==0.23.3"
 """TorchTitan admits tokenizers 1, but fails with it. Pinning PyTorch could replace a ROCm build."""
 
 _VERSION_CHECK = f"""\
-from torchtitan.config import TrainingConfig
+import torchtitan.config
 
-# Versions 0.3 and 0.5 lack this field. A checkout has no reliable `__version__`.
-if not hasattr(TrainingConfig, "max_context_length"):
+# Earlier versions lack this class. A checkout has no reliable `__version__`.
+if not hasattr(torchtitan.config, "PrecisionConfig"):
     raise SystemExit(
         "This recipe needs {VERSION}, so check out that release or run: "
         "{INSTALL_COMMAND}"
@@ -49,23 +49,14 @@ _IMPORTS = (
     "torchtitan.components.optim:AdamW",
     "torchtitan.components.optim:Optim",
     "torchtitan.components.optim:OptimizersContainer",
+    "torchtitan.config:PrecisionConfig",
+    "torchtitan.config:TrainingConfig",
     "torchtitan.config.parallelism:ParallelismConfig",
     "torchtitan.trainer:Trainer",
     "torchtitan_recipes.data:c4_document_capacity",
 )
 _REMAT = {"selective": "DefaultActivationRematConfig", "full": "FullActivationRematConfig"}
 """TorchTitan's classes for the recomputation (rematerialisation) of activations."""
-_KEEP_TIED = """
-def parallelize_and_tie(model, context, parallelize=Decoder._parallelize):
-    # TorchTitan ties the embeddings again only after FSDP, which would then send them twice.
-    parallelize(model, context)
-    if model.enable_weight_tying:
-        model.tok_embeddings.weight = model.lm_head.weight
-
-
-Decoder._parallelize = parallelize_and_tie
-
-"""
 
 
 def recipe(
@@ -76,22 +67,15 @@ def recipe(
     model_definition = model_source(model, sequence, job.attention_backend(model, sequence))
     parallelism = _parallelism(job)
     transforms = transforms_source(layout, model, sequence)
-    quantisation = quantisation_source(layout, model)
     loss = _loss(layout, model, sequence)
     imports = list(_IMPORTS)
-    for source in (model_definition, parallelism, transforms, quantisation, loss):
+    for source in (model_definition, parallelism, transforms, loss):
         imports += source.imports
 
     remat = "None"
     if layout.recompute in _REMAT:
         imports.append(f"torchtitan.distributed.activation_remat:{_REMAT[layout.recompute]}")
         remat = f"{_REMAT[layout.recompute]}()"
-
-    # A plan with `as_exported` was priced with this patch, which sends tied embeddings only once.
-    tying = ""
-    if model.tied and layout.recipe.as_exported:
-        imports.append("torchtitan.models.common.decoder:Decoder")
-        tying = _KEEP_TIED
 
     predictions = ""
     if model.prediction_layers:
@@ -116,25 +100,25 @@ GLOBAL_BATCH = {layout.global_batch}
 {parallelism.text}
 
 {model_definition.text}
-{tying}
+
 def plan():
     parallelism = ParallelismConfig(**PARALLELISM)
     model = model_config(parallelism)
 {transforms.text}\
-{quantisation.text}\
     optimizer = AdamW.Config(pattern=".*", lr=LEARNING_RATE, moment_dtype="{moments}")
     return Trainer.Config(
         model=model,
         parallelism=parallelism,
         training=TrainingConfig(
-            max_context_length=SEQUENCE,
             num_tokens_per_microbatch_per_dp_rank=MICRO_BATCH * SEQUENCE,
             num_tokens_per_train_step=GLOBAL_BATCH * SEQUENCE,
             steps=STEPS,
+            disable_accelerator_graphs={layout.recipe.cuda_graphs == "none"},
+        ),
+        precision=PrecisionConfig(
             dtype="{job.dtypes.state}",
-            mixed_precision_param="bfloat16",
-            mixed_precision_reduce="{job.dtypes.reduction}",
-            disable_cuda_graphs={layout.recipe.cuda_graphs == "none"},
+            param_dtype="bfloat16",
+            reduce_dtype="{job.dtypes.reduction}",
         ),
         activation_remat={remat},
         optim=Optim.Config(optimizer=OptimizersContainer.Config(optimizers=[optimizer])),
@@ -153,7 +137,7 @@ def _loss(layout: "Layout", model: "Transformer", sequence: int) -> Snippet:
     """Return an expression for the loss, which may be computed in chunks to save memory."""
     function = "torchtitan.components.loss:CrossEntropyLoss"
     if model.prediction_layers:
-        function = "torchtitan.models.deepseek_v3.mtp:MTPLoss"
+        function = "torchtitan.models.common.mtp:MTPCrossEntropyLoss"
     plain_loss = f"{imported_name(function)}.Config(global_vocab_size=model.vocab_size)"
     if not layout.chunks_loss:
         return Snippet([function], plain_loss)

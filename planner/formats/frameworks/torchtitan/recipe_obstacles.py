@@ -1,4 +1,4 @@
-"""What a plan may assume that a recipe of TorchTitan 0.4 cannot express.
+"""What a plan may assume that a recipe of TorchTitan 0.5 cannot express.
 
 A *recipe* is the Python module that configures a job. The attribute `layout.recipe` is something
 else: the plan's choice of precision, kernels and overlap. Each `Obstacle` has a phrase, and the
@@ -78,15 +78,21 @@ def _precision_obstacles(job: TorchTitanJob, model: "Transformer") -> Iterator[O
 
 
 def _attention_widths(layout: "Layout", model: "Transformer") -> list[int]:
-    """Return the widths that the converters of `mxfp8` and `nvfp4` check, as one GPU has them.
+    """Return the widths that the transforms of `mxfp8` and `nvfp4` check, as one GPU has them.
 
     A matrix that the model lacks has the width 0, which passes the check.
     """
     local_heads = model.heads // layout.tensor
     head_size = model.effective_head_size
     output_width = local_heads * model.effective_value_size
-    delta_net_gate_width = (model.linear_value_heads or 0) // layout.tensor
-    widths = [model.hidden, output_width, delta_net_gate_width]
+    widths = [model.hidden, output_width]
+
+    if model.linear_attention_layers:
+        # One matrix gives Gated DeltaNet's queries, keys, values, gate, and two scalars per head.
+        keys = (model.linear_key_heads or 0) * (model.linear_key_size or 0)
+        value_heads = model.linear_value_heads or 0
+        values = value_heads * (model.linear_value_size or 0)
+        widths.append(2 * (keys + values + value_heads) // layout.tensor)
 
     if model.key_value_rank:
         # Latent attention projects down to two latents, and up again to the heads.

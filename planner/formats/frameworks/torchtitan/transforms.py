@@ -1,6 +1,6 @@
-"""Writes the statements by which TorchTitan 0.4 swaps a model's kernels and quantises its layers.
+"""Writes the statement by which TorchTitan 0.5 swaps a model's kernels and quantises its layers.
 
-Each statement replaces the variable `model` of the generated code, as in
+It replaces the variable `model` of the generated code, as in
 
     model = transform_model_config_(model, [ContextParallelTransform(...)])
 
@@ -52,6 +52,11 @@ def transforms_source(layout: "Layout", model: "Transformer", sequence: int) -> 
             f"num_max_tokens_per_rank={rank_tokens})"
         )
 
+    # Quantised experts pad the tokens of their dispatcher, so they come after its replacement.
+    for name, options in _quantisations(layout, model).items():
+        imports.append(f"{_TRANSFORM}:{name}")
+        transforms.append(f"{name}({options})")
+
     if not transforms:
         return Snippet(imports=[], text="")
     imports.append(f"{_TRANSFORM}:transform_model_config_")
@@ -76,21 +81,15 @@ def _context_parallel_kernels(model: "Transformer") -> dict[str, str]:
     return kernels
 
 
-def quantisation_source(layout: "Layout", model: "Transformer") -> Snippet:
-    """Return the statements that quantise the layers; routers and the output layer are spared."""
+def _quantisations(layout: "Layout", model: "Transformer") -> dict[str, str]:
+    """Return the arguments of each quantising transform; routers and output layer are spared."""
     if layout.recipe.precision == "bf16":
-        return Snippet(imports=[], text="")
+        return {}
 
-    # The converters are named after the precision, as in `MXFP8LinearConverter`.
+    # The transforms are named after the precision, as in `MXFP8LinearTransform`.
     prefix = layout.recipe.precision.upper()
     matrices = '["attention.", "feed_forward.w13", "feed_forward.w2", "shared_experts"]'
-    converters = {f"{prefix}LinearConverter": f"fqns={matrices}"}
+    transforms = {f"{prefix}LinearTransform": f"fqns={matrices}"}
     if model.moe_layers:
-        converters[f"{prefix}GroupedLinearConverter"] = "pad_multiple=128"
-
-    imports = []
-    text = ""
-    for converter, options in converters.items():
-        imports.append(f"{_TRANSFORM}:{converter}")
-        text += f"    model = {converter}.Config({options}).build().convert(model)\n"
-    return Snippet(imports, text)
+        transforms[f"{prefix}GroupedLinearTransform"] = "pad_multiple=128"
+    return transforms

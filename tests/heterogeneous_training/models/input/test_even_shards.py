@@ -1,4 +1,4 @@
-"""TorchTitan 0.4 cannot shard stacked weights unevenly; `tests/peers` compares this with it."""
+"""TorchTitan 0.5 cannot shard stacked weights unevenly; `tests/peers` compares this with it."""
 
 import pytest
 from launch_plans import job, pipeline
@@ -37,12 +37,10 @@ def test_a_violation_names_the_width_that_is_not_divided(model, layers, degrees,
         ({"framework": "megatron"}, "framework=torchtitan"),
     ],
 )
-def test_uneven_shards_get_flags_for_version_0_3_but_no_recipe(changes, fix, tmp_path):
+def test_uneven_shards_get_no_recipe(changes, fix, tmp_path):
     instance = job("llama-3-8b", nodes=3, **TRAINING | changes)
     instance["search"] = {"sharding": ["parameters"], "pipeline": [1], "tensor": [1]}
     result = pl.evaluate(instance, pipeline([32], data=24, sharding="parameters"))
-    (flags,) = pl.export(result, "torchtitan", tmp_path / "flags.txt")
-    assert " 24 " in flags.read_text().replace("=", " ")
     with pytest.raises(pl.CapabilityError, match=rf"--set training\.{fix}"):
         pl.export(result, "torchtitan", tmp_path / "recipe.py")
 

@@ -97,12 +97,10 @@ def test_the_answer_names_the_groups_that_use_sockets():
     assert FORK not in [each.code for each in (*by_stage.warnings, *by_replica.warnings)]
 
 
-def test_a_torchtitan_plan_across_sites_exports_only_as_a_python_recipe(tmp_path):
+def test_a_torchtitan_plan_across_sites_names_the_pool_of_each_rank(tmp_path):
     result = pl.evaluate(sites(framework="torchtitan"), stages())
     (recipe,) = pl.export(result, "torchtitan", tmp_path / "recipe.py")
     assert constant(recipe.read_text(), "POOL_OF_RANK") == [0] * 16 + [1] * 16
-    with pytest.raises(pl.CapabilityError, match=r"name the output FILE\.py"):
-        pl.export(result, "torchtitan", tmp_path / "flags.txt")
 
 
 @pytest.mark.exhaustive
