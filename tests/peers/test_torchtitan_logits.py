@@ -170,16 +170,16 @@ def test_the_gradients_of_attention_with_sinks(run_worker, tmp_path):
     control = tmp_path / "control.py"
     control.write_text(paths[0].read_text().replace('"flex"', '"varlen"'))
 
-    blocks, flavor, varlen = reports(run_worker, "torchtitan_sinks.py", [*paths, control])
-    print(blocks, flavor, varlen, sep="\n")
+    run_worker("torchtitan_sinks.py", *paths, control)
+    blocks, flavor, varlen = (
+        json.loads(Path(f"{path}.report").read_text()) for path in (*paths, control)
+    )
+    print(blocks, flavor, sep="\n")
     exact = dict.fromkeys(["output", "queries", "keys", "values", "sinks"], 0)
     for errors in (*blocks.values(), *flavor.values()):
         assert errors == pytest.approx(exact, abs=TOLERANCE)
 
-    # `varlen` computes in bf16, whose rounding explains an error of up to 1 %.
-    for errors in varlen.values():
-        assert max(errors["output"], errors["values"], errors["sinks"]) < 0.01
-        assert min(errors["queries"], errors["keys"]) > 0.05
+    assert "needs the FA4 flash attention implementation" in varlen["error"]
 
 
 @pytest.mark.slow

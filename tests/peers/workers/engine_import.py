@@ -5,7 +5,6 @@ import sys
 from importlib import import_module
 from pathlib import Path
 
-import compatibility  # noqa: F401 - before Megatron
 import planned_gpu
 import torch
 from kernel_packages import stand_in_for

@@ -4,7 +4,6 @@ import json
 import sys
 from pathlib import Path
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core import parallel_state
 from megatron.core.distributed import DistributedDataParallel, DistributedDataParallelConfig

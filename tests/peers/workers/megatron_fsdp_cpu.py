@@ -3,7 +3,6 @@
 import contextlib
 import gc
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core.distributed.fsdp.src.megatron_fsdp import megatron_fsdp
 from torch.distributed import device_mesh

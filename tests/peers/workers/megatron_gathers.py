@@ -7,7 +7,6 @@ sleeps. The report has the seconds of the steps, and each stage's events in the 
 import json
 import time
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core import parallel_state
 from megatron.core.distributed import finalize_model_grads, param_and_grad_buffer

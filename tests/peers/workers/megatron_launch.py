@@ -2,7 +2,6 @@
 
 import json
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core import parallel_state
 from megatron.core.distributed.fsdp import mcore_adapter_v1

@@ -4,7 +4,6 @@ import sys
 from itertools import accumulate
 from pathlib import Path
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core.ops.loss.fused_cross_entropy import fused_vocab_parallel_cross_entropy
 from ranks import run_ranks

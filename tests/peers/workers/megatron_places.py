@@ -7,7 +7,6 @@ GPU of each member of its groups to the current folder.
 import os
 import sys
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core import parallel_state
 from megatron.core.pipeline_parallel import get_forward_backward_func

@@ -9,7 +9,6 @@ import sys
 from types import ModuleType
 from unittest.mock import MagicMock, patch
 
-import compatibility  # noqa: F401 - before Megatron
 import planned_gpu
 import torch
 from megatron.core import parallel_state, utils

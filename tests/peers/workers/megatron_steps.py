@@ -5,7 +5,6 @@ The layers are those of plain PyTorch, which have no sequence or context paralle
 
 import json
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core import parallel_state
 from megatron.core.pipeline_parallel import get_forward_backward_func

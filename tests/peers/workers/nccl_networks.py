@@ -7,7 +7,6 @@ import json
 import os
 from types import SimpleNamespace
 
-import compatibility  # noqa: F401 - before Megatron
 import torch
 from megatron.core import parallel_state
 from megatron_setup import validated

@@ -3,7 +3,6 @@
 import json
 import runpy
 
-import compatibility  # noqa: F401 - before TorchTitan
 import planned_gpu
 import torch
 from kernel_packages import stand_in_for
@@ -14,7 +13,7 @@ stand_in_for("torchao")  # TorchTitan looks for it when it is imported.
 from torchtitan.config.transform import quantization  # noqa: E402
 from torchtitan.distributed import accelerator_graph  # noqa: E402
 from torchtitan.models.common import attn_gym  # noqa: E402
-from torchtitan.models.common.attention import attention  # noqa: E402
+from torchtitan.tools import utils  # noqa: E402
 from torchtitan.trainer import Trainer  # noqa: E402, F401  (imported once, before the forks)
 
 # These need CUTLASS, which a full installation of TorchTitan brings.
@@ -22,10 +21,12 @@ attn_gym.causal_conv1d = attn_gym.l2norm = None
 
 
 def install_packages(head):
-    def activate(version):
-        assert version.replace("FA", "FlashAttention ") in head, f"{version} is not installed"
+    if "FlashAttention 3" in head:
+        stand_in_for("flash_attn_interface")
+    if "FlashAttention 4" in head:
+        stand_in_for("flash_attn")
+    utils.activate_flash_attention_impl = lambda version: None
 
-    attention.activate_flash_attention_impl = activate
     if "DeepEP" in head:
         stand_in_for("deep_ep")
     if "torchao" not in head:

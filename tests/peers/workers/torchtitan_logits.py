@@ -14,7 +14,6 @@ from types import SimpleNamespace
 
 os.environ["TORCHDYNAMO_DISABLE"] = "1"
 
-import compatibility  # noqa: F401
 import torch
 from attn_gym.linear import chunk_gdn
 from reference_model import logits_of, random_model, random_tokens

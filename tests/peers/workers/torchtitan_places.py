@@ -5,7 +5,6 @@ Like that program, it loads the recipe and then builds TorchTitan's device mesh,
 
 import sys
 
-import compatibility  # noqa: F401 - before TorchTitan
 from places import members, write_report
 from torch import distributed
 from torchtitan.config.loader import ConfigLoader

@@ -8,7 +8,6 @@ import json
 import runpy
 from types import SimpleNamespace
 
-import compatibility  # noqa: F401 - before TorchTitan
 import torch
 from live_tensors import Kernel, LiveTensors, compiled, delta_rule, saving_input, warm_up_compiler
 from reports import report_each

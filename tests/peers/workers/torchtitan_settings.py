@@ -2,7 +2,6 @@
 
 import runpy
 
-import compatibility  # noqa: F401
 import torch
 from reports import report_each
 from torchtitan.models.common import MoE, RoPE

@@ -1,12 +1,11 @@
 """Compares the attention of a gpt-oss recipe, and its gradients, with the definition of a sink.
 
 The recipe chooses the kernel, and all that autograd sees is PyTorch's and TorchTitan's own.
-FlexAttention runs uncompiled. Exact formulas stand in for the two GPU operators beneath `varlen`.
+FlexAttention runs uncompiled.
 """
 
 import runpy
 
-import compatibility  # noqa: F401 - before TorchTitan
 import torch
 from reports import report_each
 from torch.nn.attention import flex_attention
@@ -34,37 +33,6 @@ def masked_scores(query, key, scale, window):
     heads = query.shape[1]
     scores = by_head(query, heads) @ by_head(key, heads).mT * scale
     return scores.masked_fill(~is_visible, -torch.inf)
-
-
-def flash_scores(query, key, *, scale, window_size_left=-1, **_):
-    window = window_size_left + 1 if window_size_left >= 0 else None
-    return masked_scores(query, key, scale, window)
-
-
-def flash_forward(query, key, value, *_, **options):
-    scores = flash_scores(query, key, **options)
-    output = scores.softmax(-1) @ by_head(value, len(scores))
-    unused = [torch.empty(0) for _ in range(3)]
-    return output.transpose(0, 1).to(query.dtype).contiguous(), scores.logsumexp(-1), *unused
-
-
-def flash_backward(output_gradient, query, key, value, *_, **options):
-    weights = flash_scores(query, key, **options).softmax(-1)
-    heads = len(weights)
-    output_gradient = by_head(output_gradient, heads)
-    weight_gradient = output_gradient @ by_head(value, heads).mT
-    mean_gradient = (weights * weight_gradient).sum(-1, keepdim=True)
-    product_gradient = weights * (weight_gradient - mean_gradient) * options["scale"]
-
-    def shaped_like(tensor, gradient):
-        summed_over_groups = gradient.unflatten(0, (tensor.shape[1], -1)).sum(1)
-        return summed_over_groups.transpose(0, 1).to(tensor.dtype).contiguous()
-
-    return (
-        shaped_like(query, product_gradient @ by_head(key, heads)),
-        shaped_like(key, product_gradient.mT @ by_head(query, heads)),
-        shaped_like(value, weights.mT @ output_gradient),
-    )
 
 
 def attend_with_sinks(query, key, value, sinks, scale, window):
@@ -113,10 +81,6 @@ def report(path):
     assert full.attention.sliding_window_size is None
     return {"windowed": errors_of(windowed.attention), "full": errors_of(full.attention)}
 
-
-operators = torch.library.Library("aten", "IMPL")
-operators.impl("_flash_attention_forward", flash_forward, "CPU")
-operators.impl("_flash_attention_backward", flash_backward, "CPU")
 
 # Only the compiled FlexAttention lacks a backward pass on the CPU.
 flex_attention._validate_device = lambda *_: None

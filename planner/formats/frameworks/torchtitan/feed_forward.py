@@ -112,7 +112,7 @@ def _routed_experts(model: "Transformer") -> Snippet:
     routed = flavors._make_gptoss_experts_config(
         hidden_dim={width}, layer_id=layer, enable_ep=enable_ep, **experts
     )
-    routed.activation_fn.swiglu_limit = {settings_of(model).activation_clamp}
+    routed.activation_fn.limit = {settings_of(model).activation_clamp}
 """
         return Snippet(["torchtitan.models.gpt_oss:flavors"], text)
 
