@@ -7,6 +7,7 @@ import numpy as np
 from pydantic_core import PydanticCustomError
 
 from planner.models.base.arrays import BoolArray, IntArray
+from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue, PicklableError, repeated
 from planner.models.base.field_errors import field_error, fix_of
 from planner.models.base.instance import Instance
@@ -46,8 +47,15 @@ class _InvalidConstraintError(PicklableError):
         self.code, self.place, self.message, self.fix = code, place, message, fix
 
 
-def rules_of(instance: Instance, quantities: Sequence[PlanQuantity]) -> list[Rule]:
-    """Return the rules of a validated instance, without those that are off."""
+def rules_of(
+    instance: Instance, quantities: Sequence[PlanQuantity], plan: Plan | None = None
+) -> list[Rule]:
+    """Return the rules of a validated instance, without those that are off.
+
+    Give the `plan` to which they will be applied, since its shape may decide their rows.
+    """
+    if plan is not None:
+        quantities = [each.for_plan(plan) if each.for_plan else each for each in quantities]
     return [_compile(instance, quantities, each) for each in constraints_of(instance)]
 
 
@@ -58,7 +66,9 @@ def constraint_issues(instance: Instance, quantities: Sequence[PlanQuantity]) ->
 
     for index, constraint in enumerate(constraints):
         try:
-            _compile(instance, quantities, constraint)
+            rule = _compile(instance, quantities, constraint)
+            if refusal := rule.quantity.refuses_rule(rule):
+                raise _InvalidConstraintError("constraint-unsupported", (), *refusal)
         except _InvalidConstraintError as error:
             place = ("constraints", index, *error.place)
             yield Issue(code=error.code, loc=place, message=error.message, fix=error.fix)
@@ -81,10 +91,13 @@ def _compile(
     cell = np.concatenate(selections)
     term = np.repeat(np.arange(len(selections)), [len(each) for each in selections])
     groups, row = _groups(constraint, cells, cell)
+    if cells.is_of_one_plan and constraint.for_each and not len(cell):
+        lower, upper = -math.inf, math.inf
 
     # Cells that share an entry count once in each term and row.
     shape = (len(selections), len(groups), cells.entry.max(initial=0) + 1)
-    distinct = np.unique(np.ravel_multi_index((term, row, cells.entry[cell]), shape))
+    keys = np.sort(np.ravel_multi_index((term, row, cells.entry[cell]), shape))
+    distinct = keys[np.diff(keys, prepend=-1) > 0]  # The hashing of `np.unique` is far slower.
     term, row, entry = np.unravel_index(distinct, shape)
     if quantity.summed_only_by and len(entry) > len(groups):
         message = f"`{constraint.name}` adds up several values of `{quantity.name}`"
@@ -241,12 +254,12 @@ def _selected_labels(patterns: Sequence[str], name: str, column: Column, place: 
     is_selected = np.zeros(len(column.labels), dtype=bool)
     for pattern in patterns:
         try:
-            matches = matching_labels(pattern, column.labels)
+            matches = matching_labels(column.aliases.get(pattern, pattern), column.labels)
         except PydanticCustomError as error:
             raise _located(error, place) from None
 
         if not matches.any():
-            raise _unknown(name, pattern, column.labels, place)
+            raise _unknown(name, pattern, [*column.labels, *column.aliases], place)
         is_selected |= matches
     return is_selected
 
@@ -257,9 +270,11 @@ def _groups(constraint: Constraint, cells: Cells, cell: IntArray) -> tuple[IntAr
     if not columns or not len(cell):  # An empty sum is 0, as on a link that has failed.
         return np.zeros((1, 0), dtype=np.int64), np.zeros_like(cell)
 
-    labels = np.column_stack([column.of_cell[cell] for column in columns])
-    groups, row = np.unique(labels, axis=0, return_inverse=True)
-    return groups, row
+    # One number for each combination of labels sorts many times faster than their rows.
+    shape = [len(column.labels) for column in columns]
+    keys = np.ravel_multi_index([column.of_cell[cell] for column in columns], shape)
+    distinct_keys, row = np.unique(keys, return_inverse=True)
+    return np.column_stack(np.unravel_index(distinct_keys, shape)), row
 
 
 def _column(cells: Cells, name: str, place: Place) -> Column:

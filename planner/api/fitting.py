@@ -28,8 +28,8 @@ from planner.solvers.by_formulation import conflict_in, solve_model
 from planner.solvers.conflict import conflict_reason
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Outcome, Status
-from planner.solvers.formulation import Builder, Formulation
-from planner.solvers.formulation_start import Start, is_integer
+from planner.solvers.formulation import Builder, Formulation, is_integer
+from planner.solvers.formulation_start import Start
 from planner.solvers.rule_rows import add_rules
 from planner.solvers.shadow_prices import prices, why_no_prices
 
@@ -52,9 +52,7 @@ def fit(instance: Instance, run: Run) -> Answer:
 
     run.report("build")
     try:
-        if refusal := builder.refuses(instance):
-            raise CapabilityError(refusal)
-        formulation = builder.build(instance)
+        formulation = _first_model(builder, instance)
     except CapabilityError as error:
         return Answer(notes=(f"No model was built for the constraints: {error}.",))
 
@@ -73,6 +71,15 @@ def fit(instance: Instance, run: Run) -> Answer:
     return _better_of(answer, _solved(instance, wider, start, violated, run), start)
 
 
+def _first_model(builder: Builder, instance: Instance) -> Formulation:
+    """Return the smallest model of an instance; raises `CapabilityError` if it has none."""
+    if compact := builder.compact(instance):
+        return compact
+    if refusal := builder.refuses(instance):
+        raise CapabilityError(refusal)
+    return builder.build(instance)
+
+
 def _solved(
     instance: Instance, formulation: Formulation, start: Start, violated: Sequence[str], run: Run
 ) -> Answer:
@@ -81,8 +88,7 @@ def _solved(
     rules = rules_of(instance, model.quantities)
     rows = add_rules(formulation, rules)
     unmet_rows = [row for rule in rules if rule.path in violated for row in rows[rule.name]]
-    if formulation.library == "cpsat":  # Only its protocol buffers list a row's variables.
-        unmet_rows = [formulation.model.proto.constraints[row.index] for row in unmet_rows]
+    unmet_rows = [formulation._library.as_listed(formulation.model, row) for row in unmet_rows]
 
     outcomes: list[Outcome] = []
     evaluate = partial(evaluate_plan, model, instance)
@@ -170,7 +176,7 @@ def _price_notes(
     noise = CONTINUOUS * abs(outcome.objective * formulation.scale)
     for rule in rules:
         total = totals[rule.path if rule.path in formulation.constraints else rule.name]
-        if total <= noise:
+        if total <= noise or rule.upper == 0:  # A ban is lifted, and not loosened by degrees.
             continue
 
         step, step_text = 1.0, "1"

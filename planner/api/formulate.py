@@ -36,10 +36,7 @@ from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
 from planner.results.wording import GIVEN
 from planner.solvers.contract import Answer, Run
-from planner.solvers.engines.ownership import claim_variables
-from planner.solvers.engines.snapshots import snapshot
 from planner.solvers.formulation import Builder
-from planner.solvers.shadow_prices import rows_of
 
 log = logging.getLogger(__name__)
 
@@ -132,15 +129,15 @@ def formulate(
         for warning in built.warnings(None):
             log.warning("%s", warning.message)
 
-    claim_variables(built.library, built.model)
+    built._library.claim_variables(built.model)
 
     # Record the model as it was built, so that `Formulation.solve` can tell what the user changes.
     origin = Origin(
         instance=loaded,
         builder=builder,
         base=base,
-        snapshot=snapshot(built.library, built.model),
-        rows=rows_of(built),
+        snapshot=built._library.snapshot(built.model),
+        rows=built._library.rows(built.model),
         model=built.model,
     )
     attributes = {field.name: getattr(built, field.name) for field in fields(built)}
@@ -207,4 +204,8 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
     # solutions are not accurate enough for the tolerance of `constraints`.
     if built.backends is None and not constraints_of(instance):
         built = replace(built, _built_in=None)
-    return solve_built(built, Origin(instance, builder, base), run)
+    answer = solve_built(built, Origin(instance, builder, base), run)
+    if answer.infeasible and answer.solver_scope and constraints_of(instance):
+        # A plan outside the model's scope may still meet the constraints.
+        return replace(answer, infeasible=False, solver_scope=None)
+    return answer

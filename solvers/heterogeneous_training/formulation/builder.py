@@ -21,6 +21,12 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, SpentError
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.evaluation.quantities import (
+    GPUS,
+    LAYERS,
+    TENSOR,
+    plan_values,
+)
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
@@ -35,11 +41,12 @@ from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import (
     MOST_VARIABLES,
     Accuracy,
-    Agreement,
-    Assignment,
     Builder,
     Formulation,
 )
+from planner.solvers.formulation_start import Agreement
+from planner.solvers.libraries.interface import Assignment
+from planner.solvers.nearest_solution import nearest_solution
 
 _CUTOFF_FACTOR = 1e6
 """A multiple of the lower bound that exceeds the time of every plan, as a finite cutoff."""
@@ -84,6 +91,10 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         library="pulp",
         model=program.problem,
         variables={"layers": layers, "has_layers": has_layers},
+        quantities={
+            LAYERS: layers,
+            **{name: plan_values(name, view.given, around) for name in (GPUS, TENSOR)},
+        },
         objective="iteration_time",
         unit="s",
         scale=program.schedule.unit,
@@ -92,7 +103,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         decode=lambda _: pipeline.plan(np.array(chosen_layers(program))),
         agreement=partial(_partition_agreement, program.problem, has_layers),
         _assignment=partial(_partition_assignment, has_layers),
-        _repair=partial(repair_by_moves, pipeline, program),
+        _fit=partial(nearest_solution, partial(repair_by_moves, pipeline, program)),
     )
 
 
