@@ -337,7 +337,7 @@ def test_carried_out_sets_the_exact_bytes_of_hsdp_beside_plain_fsdp(monkeypatch)
     monkeypatch.setattr(carried_out, "measure", lambda suite: figures)
     finding, tables = carried_out.measured_part(carried_out.PROBLEMS["hierarchical_sharding"])
     assert "30,010 bytes between nodes (predicted: 20,010), against 90,030 with plain" in finding
-    assert "FSDP2 of PyTorch 2.13.0" in tables
+    assert "FSDP2 of PyTorch 2.16.0" in tables
 
 
 def test_carried_out_sets_the_plug_in_beside_the_engines_eplb(monkeypatch):

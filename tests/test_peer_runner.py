@@ -69,7 +69,7 @@ def test_ci_needs_only_pytorch_for_the_cpu():
     environments, suites = runner.read_definitions()
     for suite in (suite for suite in suites.values() if suite.ci):
         assert not any([suite.root, suite.programs, suite.variables])
-        assert "torch==2.13.0" in environments[suite.environment].packages
+        assert "torch==2.16.0" in environments[suite.environment].packages
 
 
 @pytest.fixture

@@ -112,13 +112,17 @@ def scheduled(
     else:
         outer_sync = 2 * outer_reduction
 
-    if is_in_chunked_loss(layout, unit):
-        return _in_chunked_loss(layout, unit, gather, reduction + outer_sync)
     if layout.zero_stage <= 1:
-        return _once_per_iteration(layout, unit, gather, reduction + outer_sync)
-    if layout.uses_trainer_fsdp:
-        return _in_trainer_fsdp(layout, unit, gather, reduction, outer_sync)
-    return _in_zero_2_or_3(layout, unit, gather, reduction, outer_gather, outer_sync)
+        transfers = _once_per_iteration(layout, unit, gather, reduction + outer_sync)
+    elif layout.uses_trainer_fsdp:
+        transfers = _in_trainer_fsdp(layout, unit, gather, reduction, outer_sync)
+    else:
+        transfers = _in_zero_2_or_3(layout, unit, gather, reduction, outer_gather, outer_sync)
+
+    # A pipeline's schedule decides when the output layer is reduced and freed, whatever the loss.
+    if is_in_chunked_loss(layout, unit) and layout.pipeline == 1:
+        return transfers.plus(_added_by_chunked_loss(layout, unit, gather, reduction, outer_sync))
+    return transfers
 
 
 def _once_per_iteration(layout: Layout, unit: Unit, gather: Values, reduction: Values) -> Transfers:
@@ -155,7 +159,7 @@ def _in_zero_2_or_3(
 ) -> Transfers:
     """Return the collectives of ZeRO-2 and ZeRO-3 in the other frameworks."""
     gathers_forward = _gathers_in_every_forward(layout, unit)
-    gathers_backward = not stays_gathered(layout, unit)
+    gathers_backward = _gathers_in_backward(layout, unit)
 
     # The backward passes gather and reduce. Some reductions are deferred to the last of them.
     backward_gather = only_if(gathers_backward, gather)
@@ -189,32 +193,41 @@ def _in_zero_2_or_3(
 def _gathers_in_every_forward(layout: Layout, unit: Unit) -> bool:
     """Return whether every forward pass of ZeRO-2 or ZeRO-3 gathers a unit, not only the first."""
     if layout.follows_torchtitan:
-        # TorchTitan frees parameters after every backward pass, except in a pipeline.
-        return layout.pipeline == 1
+        # TorchTitan frees parameters after every backward pass, except in a pipeline. There,
+        # ZeRO-3 frees them after a forward pass, and the next one relies on a backward gather.
+        is_left_freed = not stays_gathered(layout, unit) and not _gathers_in_backward(layout, unit)
+        return layout.pipeline == 1 or is_left_freed
     return not stays_gathered(layout, unit)
 
 
-def _in_chunked_loss(layout: Layout, unit: Unit, gather: Values, reduction: Values) -> Transfers:
-    """Return the collectives of the output layer in TorchTitan's chunked loss, which defers none.
+def _gathers_in_backward(layout: Layout, unit: Unit) -> bool:
+    """Return whether the backward passes of ZeRO-2 or ZeRO-3 gather a unit."""
+    if layout.follows_torchtitan and unit == "embedding":
+        return False  # Its gradient needs only the token indices.
+    return not stays_gathered(layout, unit)
 
-    The final norm is in the same unit, so a micro-batch needs the unit three times:
 
-    1. for the norm's forward pass;
-    2. for the chunks of the loss, which also count as the forward pass;
-    3. for the norm's backward pass.
+def _added_by_chunked_loss(
+    layout: Layout, unit: Unit, gather: Values, reduction: Values, outer_sync: Values
+) -> Transfers:
+    """Return the further collectives of TorchTitan's chunked loss, without a pipeline.
+
+    The loss has a backward pass of its own, which ends by reducing and freeing the output layer.
+    The final norm is in the same unit, so the model's backward pass gathers it again. A tied matrix
+    is reduced again too, as the embedding.
     """
-    reductions = 2 if unit == "tied" else 1  # A tied matrix is also reduced as the embedding.
-    backward = gather + reductions * reduction
+    is_tied = unit == "tied"
+    is_single = layout.micro_batches == 1
 
-    if layout.pipeline == 1:
-        # Each use needs a gather. The extra one is the unused prefetch of ZeRO-1.
-        forward = 2 * gather
-        has_extra_gather = layout.zero_stage == 1 and _has_unused_prefetch(layout, unit)
-    else:
-        # A pipeline keeps the unit after use 3, so only the first micro-batch gathers for use 1.
-        forward = gather
-        has_extra_gather = unit == "output"
+    # While gradients of earlier micro-batches are pending, the loss leaves its reduction to the
+    # model's backward pass. A single micro-batch has none.
+    once = only_if(is_tied & is_single, reduction + outer_sync)
+    if layout.zero_stage <= 1:
+        return Transfers(forward=0.0, backward=0.0, first_forward=0.0, last_backward=gather + once)
 
-    # Either kind of extra gather occurs once per iteration, and is counted in the first pass.
-    first_forward = only_if(has_extra_gather, gather)
-    return Transfers(forward, backward, first_forward, last_backward=0.0)
+    # Under HSDP they are pending from the second micro-batch on. In the first, the norm's
+    # reduction has the size of the whole unit, even if it is not tied.
+    accumulates = layout.micro_batches > 1
+    once = once + only_if(accumulates & (layout.shards < layout.replicas), reduction)
+    repeated = only_if(is_tied & accumulates & (layout.shards >= layout.replicas), reduction)
+    return Transfers(forward=0.0, backward=gather + repeated, first_forward=0.0, last_backward=once)

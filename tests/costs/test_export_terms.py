@@ -11,6 +11,7 @@ from pytest import approx  # noqa: PT013
 from planner.models.costs.kernels.layer import layer_kernels
 from planner.models.costs.parts import Ring
 from planner.models.costs.passes import layer_passes
+from planner.models.costs.schedule import scheduled
 from planner.models.costs.state.sharding import bytes_per_parameter
 from planner.models.costs.state.unit import state_of
 
@@ -46,14 +47,38 @@ def test_torchtitan_state_bytes_per_parameter_match_the_hand_count(changes, expe
         ("layer", {"sharding": "gradients", "pipeline": 2}, (0, 0, GATHER, REDUCTION)),
         ("output", {"sharding": "parameters"}, (GATHER, GATHER + REDUCTION, 0, 0)),
         ("layer", {"sharding": "parameters", "pipeline": 2}, (0, GATHER, GATHER, REDUCTION)),
-        ("output", {"sharding": "none", "loss_chunks": 2}, (0, 2 * REDUCTION, 0, 0)),
-        ("output", {"sharding": "gradients", "recompute": "full"}, (9, 13, 0, 0)),
-        ("tied", {"sharding": "optimizer", "recompute": "full"}, (9, 13 + REDUCTION, 0, 0)),
-        ("output", {"sharding": "gradients", "pipeline": 2, "loss_chunks": 2}, (4.5, 13, 4.5, 0)),
+        ("embedding", {"sharding": "parameters"}, (GATHER, REDUCTION, 0, 0)),
+        ("embedding", {"sharding": "parameters", "pipeline": 2}, (GATHER, 0, 0, REDUCTION)),
+        ("embedding", {"sharding": "gradients", "pipeline": 2}, (0, 0, GATHER, REDUCTION)),
     ],
 )
 def test_torchtitan_transfer_times_match_the_hand_calculation(unit, changes, expected):
     assert state_of(setting(**TITAN, **changes), 100, unit=unit).transfers == approx(expected)
+
+
+@pytest.mark.parametrize(
+    ("unit", "changes", "gathers", "reductions"),
+    [
+        ("tied", {"sharding": "none"}, 0, 2),
+        ("tied", {"sharding": "none", "micro_batches": 1}, 0, 4),
+        ("output", {"sharding": "optimizer"}, 3, 1),
+        ("tied", {"sharding": "optimizer"}, 2, 1),
+        ("output", {"sharding": "gradients"}, 8, 4),
+        ("tied", {"sharding": "gradients"}, 8, 8),
+        ("tied", {"sharding": "gradients", "micro_batches": 1}, 2, 2),
+        ("output", {"sharding": "parameters"}, 12, 4),
+        ("output", {"sharding": "parameters", "shard_group": 4}, 12, 5),
+        ("output", {"sharding": "parameters", "shard_group": 4, "micro_batches": 1}, 3, 1),
+        ("tied", {"sharding": "parameters", "shard_group": 4}, 12, 5),
+        ("output", {"sharding": "gradients", "pipeline": 2}, 1, 1),
+        ("output", {"sharding": "parameters", "pipeline": 2}, 5, 1),
+    ],
+)
+def test_a_chunked_loss_has_the_collectives_of_torchtitan(unit, changes, gathers, reductions):
+    """In a step of four micro-batches. An all-reduce counts as two reduce-scatters."""
+    layout = layout_of(**TITAN | {"loss_chunks": 2, "micro_batches": 4} | changes)
+    assert scheduled(layout, unit, 1, 0).per_iteration(layout.micro_batches) == gathers
+    assert scheduled(layout, unit, 0, 1).per_iteration(layout.micro_batches) == reductions
 
 
 @pytest.mark.parametrize("framework", ["megatron", "torchtitan"])
@@ -83,7 +108,7 @@ def test_time_and_buffers_of_a_chunked_loss_match_the_hand_calculation():
     """The 24 tokens make 8 chunks. A gather of the table takes 3.7 s, and its reduction 6.9 s."""
     output = priced(**TITAN, sharding="gradients", recompute="full").output
     loss = 2 * 240 * 8 / 500 + (17 * 240 + 8 * 5 * 80) / 100
-    assert output.forward == approx(loss + 0.375 + 2 * 3.7)
+    assert output.forward == approx(loss + 0.375 + 3.7)
     assert output.backward == approx(2 * loss + ALL_REDUCE + 3.7 + 6.9)
     assert output.buffers == 9 * 240 / 8 + 4 * 80
     assert priced(**TITAN, sharding="optimizer", loss_chunks=9).output.buffers == 9 * 240 / 3

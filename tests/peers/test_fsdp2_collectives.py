@@ -39,15 +39,33 @@ PLAIN = {
 }
 """Changes of the model and of the job, and the plan."""
 TIED = {"tied": True}
+CHUNKED = {"loss_chunks": 2}
 FURTHER = {
     "ZeRO-2, tied": (TIED, {}, pipeline([4], data=2, sharding="gradients")),
-    "ZeRO-1, chunked loss": ({}, {"loss_chunks": 2}, pipeline([4], data=2, sharding="optimizer")),
+    "ZeRO-1, chunked loss": ({}, CHUNKED, pipeline([4], data=2, sharding="optimizer")),
     "ZeRO-1, tied, selective": (
         TIED,
         {},
         pipeline([4], 1, "selective", data=2, sharding="optimizer"),
     ),
     "HSDP, full recomputation": ({}, {}, pipeline([4], 1, "full", **HSDP)),
+    "ZeRO-3, tied, chunked loss": (TIED, CHUNKED, pipeline([4], data=2, sharding="parameters")),
+    "HSDP, tied, chunked loss": (TIED, CHUNKED, pipeline([4], **HSDP)),
+    "DDP, tied, chunked loss, one micro-batch": (
+        TIED,
+        CHUNKED | {"global_batch": 2},
+        pipeline([4], data=2, sharding="none"),
+    ),
+    "ZeRO-1, chunked loss, one micro-batch": (
+        {},
+        CHUNKED | {"global_batch": 2},
+        pipeline([4], data=2, sharding="optimizer"),
+    ),
+    "HSDP, tied, chunked loss, one micro-batch": (
+        TIED,
+        CHUNKED | {"global_batch": 4},
+        pipeline([4], **HSDP),
+    ),
     "ZeRO-2, two stages": ({}, {}, pipeline([1, 3], data=2, sharding="gradients")),
     "ZeRO-3, interleaved, full recomputation": (
         {},
@@ -61,8 +79,8 @@ def exported(cases, folder):
     """Return the result of each case by the path of its recipe."""
     results = {}
     for number, (model, training, plan) in enumerate(cases.values()):
-        batch = MICRO_BATCHES * plan["data"]
-        instance = job(MODEL | model, global_batch=batch, framework="torchtitan", **training)
+        usual = {"global_batch": MICRO_BATCHES * plan["data"], "framework": "torchtitan"}
+        instance = job(MODEL | model, **usual | training)
         result = pl.evaluate(instance, plan)
         (path,) = pl.export(result, "torchtitan", folder / f"recipe{number}.py")
         results[path] = result

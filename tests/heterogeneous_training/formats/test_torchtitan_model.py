@@ -13,7 +13,7 @@ from launch_plans import job, pipeline
 import planner as pl
 from planner.models.descriptions.transformer import Transformer
 
-INSTALL = "pip install torchtitan==0.5.0 tokenizers==0.23.3"
+INSTALL = "pip install torchtitan==0.5.0"
 
 
 @pytest.fixture

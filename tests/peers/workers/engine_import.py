@@ -38,3 +38,8 @@ sys.modules["transformer_engine.jax"] = sys.modules["transformer_engine.pytorch"
 import_module("transformer_engine.common").load_framework_extension = lambda name: None
 del sys.modules["transformer_engine.pytorch"]
 te = import_module("transformer_engine.pytorch")
+
+
+def run_on(device_type):
+    """Let Transformer Engine take the tensors of this device for those of the GPU."""
+    import_module("transformer_engine").TE_DEVICE_TYPE = device_type

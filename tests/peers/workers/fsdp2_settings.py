@@ -55,6 +55,7 @@ def report(path):
     model = nn.Sequential(*map(Unit, json.loads(path.with_suffix(".units").read_text())))
     for module in (*model, model):
         fully_shard(module, **options)
+    model[0].set_unshard_in_backward(False)  # The embedding's gradient needs no weights.
     micro_batches = settings["GLOBAL_BATCH"] // settings["MICRO_BATCH"] // ranks
     with Collectives() as collectives:
         for index in range(micro_batches):

@@ -10,6 +10,7 @@ from unittest.mock import patch
 import engine_kernels
 import planned_gpu
 import torch
+from engine_import import run_on
 from megatron.core import fp4_utils, fp8_utils
 from megatron.core.transformer.mlp import MLP
 from megatron.core.transformer.moe.experts import SequentialMLP, TEGroupedMLP
@@ -78,6 +79,8 @@ def report(path):
         command["rank"], args.world_size, config, num_distributed_optimizer_instances=copies
     )
 
+    run_on("meta")
+    torch.is_autocast_enabled = lambda *_: False  # It would refuse this device.
     with planned_gpu.OnMeta():
         if args.tp_comm_overlap:
             create_overlap_buffers(args, config, groups)

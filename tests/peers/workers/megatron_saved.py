@@ -14,7 +14,7 @@ import engine_kernels
 import numpy as np
 import planned_gpu
 import torch
-from engine_import import GatedNorm, library, te
+from engine_import import GatedNorm, library, run_on, te
 from live_tensors import Kernel, LiveTensors, compiled, delta_rule, saving_input, warm_up_compiler
 from megatron.core import activations, tensor_parallel
 from megatron.core.ssm import mamba_mixer
@@ -206,6 +206,7 @@ def report(path):
     config.perform_initialization = False
     groups = join(0, args.world_size, config)
 
+    run_on("cpu")
     with OnCpu():
         model = container.model.get_builder_cls()(container.model).build_model(groups).bfloat16()
         torch.cuda.is_available = lambda: False  # Dynamo would save the GPU's random state.

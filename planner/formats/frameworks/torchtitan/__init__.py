@@ -1,1 +1,1 @@
-"""The flags and recipes of TorchTitan."""
+"""The recipes of TorchTitan."""

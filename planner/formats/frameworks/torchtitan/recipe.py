@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
 
 VERSION = "TorchTitan 0.5"
-INSTALL_COMMAND = "pip install torchtitan==0.5.0 tokenizers==0.23.3"
-"""TorchTitan admits tokenizers 1, but fails with it. Pinning PyTorch could replace a ROCm build."""
+INSTALL_COMMAND = "pip install torchtitan==0.5.0"
+"""It leaves out PyTorch, since a pin could replace a ROCm build."""
 
 _VERSION_CHECK = f"""\
 import torchtitan.config
