@@ -76,7 +76,7 @@ def test_torchtitan_transfer_times_match_the_hand_calculation(unit, changes, exp
 )
 def test_a_chunked_loss_has_the_collectives_of_torchtitan(unit, changes, gathers, reductions):
     """In a step of four micro-batches. An all-reduce counts as two reduce-scatters."""
-    layout = layout_of(**TITAN | {"loss_chunks": 2, "micro_batches": 4} | changes)
+    layout = layout_of(**TITAN | {"data": 8, "loss_chunks": 2, "micro_batches": 4} | changes)
     assert scheduled(layout, unit, 1, 0).per_iteration(layout.micro_batches) == gathers
     assert scheduled(layout, unit, 0, 1).per_iteration(layout.micro_batches) == reductions
 

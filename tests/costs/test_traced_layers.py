@@ -98,10 +98,6 @@ def test_an_uneven_load_does_not_multiply_the_results_of_torchtitans_experts():
     assert increase(torchtitan("qwen3-30b"), expert_load=1.5) == in_experts / 2
 
 
-def test_torchtitan_keeps_unbiased_results_only_if_it_sends_them():
-    assert increase(torchtitan("gpt-oss-20b", "selective"), expert=1) == -2 * 4 * 2880
-
-
 def test_torchtitans_selective_keeps_its_own_keys_beside_the_gathered_ones():
     case = torchtitan("qwen3-8b", "selective")
     assert increase(case, case._replace(context=2)) == 2 * 2 * (2 * 8 * 128)

@@ -116,6 +116,7 @@ def test_torchtitan_starts(run_worker, tmp_path):
         "latent": on_gpu("A100-80G", "deepseek-v3", EXPERTS, **TITAN),
         "hybridep": on_gpu("GB200", "qwen3-30b", EXPERTS, dispatcher="hybridep", **TITAN),
         "delta_net": on_gpu("A100-80G", "qwen3.5-9b", **TITAN),
+        "mxfp8_delta_net": on_gpu("B200", "qwen3.5-9b", precision="mxfp8", **TITAN),
         "amd": on_gpu("MI300X", **TITAN),
     }
     assert faults(run_worker, "torchtitan", exported("torchtitan", tmp_path, results)) == {}
@@ -135,6 +136,7 @@ def refused_by_megatron():
 def refused_by_torchtitan():
     yield on_gpu("H100", precision="mxfp8", **TITAN), "only supported on SM100"
     yield on_gpu("MI355X", precision="mxfp8", **TITAN), "only supported on SM100"
+    yield on_gpu("B200", "qwen3.5-9b", precision="nvfp4", **TITAN), "divisible by 128"
     yield on_gpu("MI300X", cuda_graphs="full", **TITAN), "skips the graphs"
 
 

@@ -69,7 +69,8 @@ def test_the_reader_agrees_with_megatron(public):
 @repeated("chunks", [1, 2], quick=1, in_ci=ALL)
 def test_megatron_and_torchtitan_get_the_planned_layer_partition(shipped, export, chunks):
     changes = f"search.interleave={chunks}", "search.recompute=full", *ONE_FABRIC
-    result = pl.solve(shipped("ib_roce_7b5", *SMALL, *changes))
+    gated = "model.gated=true", "model.feed_forward=8192"  # TorchTitan has no other blocks.
+    result = pl.solve(shipped("ib_roce_7b5", *SMALL, *changes, *gated))
     found = flags(*export(result, "megatron"))
     stages = layout(
         *found["pipeline-model-parallel-layout"], *found["pipeline-model-parallel-size"]

@@ -89,6 +89,14 @@ def test_a_missing_kernel_is_refused(gpu, model, training, change, export):
         export(on_gpu(gpu, model, {"tensor": 2}, **training), training.get("framework", "megatron"))
 
 
+def test_quantising_deltanet_needs_an_aligned_input_projection(export):
+    """Qwen3.5 9B projects to 12,352 = 64 x 193 features, and `mxfp8` has blocks of 32."""
+    training = {"framework": "torchtitan", "precision": "mxfp8"}
+    assert export(on_gpu("B200", "qwen3.5-9b", {"tensor": 2}, **training), "torchtitan").exists()
+    with pytest.raises(pl.CapabilityError, match="no multiples of 32"):
+        export(on_gpu("B200", "qwen3.5-9b", {"tensor": 4}, **training), "torchtitan")
+
+
 @pytest.mark.parametrize(
     ("gpu", "context", "packages"),
     [

@@ -85,7 +85,11 @@ def test_data_ring_traffic_matches_a_hand_count(sharding, framework, layers, byt
 
     def size(rank):
         parameters = (layers[rank // 16] * LLAMA_LAYER + tables * LLAMA_TABLE) / 2
-        return 7 / 8 * parameters * bytes_per_parameter
+        # The embedding's backward pass gathers nothing. In a pipeline, each forward pass then does.
+        saved_gathers = 0
+        if sharding == "parameters" and rank < 16:
+            saved_gathers = 8 if len(layers) == 1 else 1
+        return 7 / 8 * (parameters * bytes_per_parameter - saved_gathers * 2 * LLAMA_TABLE / 2)
 
     groups = rank_groups(tensor=2, data=8, pipeline=len(layers))
     assert found["data"] == rings(groups["data"], size)
@@ -117,8 +121,9 @@ def test_hsdp_traffic_within_and_across_shard_groups_matches_a_hand_count():
     mesh = np.arange(64).reshape(4, 8, 2)  # replicate, shard, tensor
     shards = mesh.transpose(0, 2, 1).reshape(-1, 8)
     replicas = mesh.reshape(4, -1).T
+    per_micro_batch = parameters * (2 + 2 + 4) - 2 * LLAMA_TABLE / 2  # One gather of the embedding.
     assert found == {
-        "shards": rings(shards, lambda _: 2 * 7 / 8 * parameters * (2 + 2 + 4)),
+        "shards": rings(shards, lambda _: 2 * 7 / 8 * per_micro_batch),
         "replicas": rings(replicas, lambda _: 2 * 3 / 4 * parameters / 8 * 4),
     }
 
