@@ -131,12 +131,14 @@ def _once_per_iteration(layout: Layout, unit: Unit, gather: Values, reduction: V
     return Transfers(forward=0.0, backward=0.0, first_forward=gather, last_backward=last_backward)
 
 
-def _has_unused_prefetch(layout: Layout, unit: Unit) -> bool:
+def _has_unused_prefetch(layout: Layout, unit: Unit) -> Values:
     """Return whether, under ZeRO-1, the unit is gathered once more per iteration than it is needed.
 
-    After the last reductions, TorchTitan prefetches the output layer for a pass that never comes.
+    After the last reductions, TorchTitan prefetches the output layer as if the backward pass of the
+    previous micro-batch were still to come.
     """
-    return layout.follows_torchtitan and layout.pipeline == 1 and unit == "output"
+    prefetches = layout.follows_torchtitan and layout.pipeline == 1 and unit == "output"
+    return prefetches & (layout.micro_batches > 1)
 
 
 def _in_trainer_fsdp(

@@ -62,6 +62,7 @@ def test_torchtitan_transfer_times_match_the_hand_calculation(unit, changes, exp
         ("tied", {"sharding": "none"}, 0, 2),
         ("tied", {"sharding": "none", "micro_batches": 1}, 0, 4),
         ("output", {"sharding": "optimizer"}, 3, 1),
+        ("output", {"sharding": "optimizer", "micro_batches": 1}, 2, 1),
         ("tied", {"sharding": "optimizer"}, 2, 1),
         ("output", {"sharding": "gradients"}, 8, 4),
         ("tied", {"sharding": "gradients"}, 8, 8),

@@ -32,6 +32,11 @@ NORM_SHARE = 64 / TABLE
 HSDP = {"data": 4, "sharding": "parameters", "shard_group": 2}
 PLAIN = {
     "ZeRO-1": ({}, {}, pipeline([4], data=2, sharding="optimizer")),
+    "ZeRO-1, one micro-batch": (
+        {},
+        {"global_batch": 2},
+        pipeline([4], data=2, sharding="optimizer"),
+    ),
     "ZeRO-2": ({}, {}, pipeline([4], data=2, sharding="gradients")),
     "ZeRO-3": ({}, {}, pipeline([4], data=2, sharding="parameters")),
     "HSDP": ({}, {}, pipeline([4], **HSDP)),
