@@ -4,6 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+import numpy as np
+from numpy.typing import NDArray
+
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Evaluation
 from planner.models.base.quantities import Dimension
@@ -13,10 +16,10 @@ class Column(NamedTuple):
     """The labels of one column, such as the names of all workers."""
 
     labels: Sequence[str]
-    of_cell: IntArray
+    of_cell: NDArray[np.signedinteger]
     """The position of each cell's label in `labels`."""
-    aliases: Mapping[str, str] = {}
-    """Further names of some labels, such as `last` for the number of the last stage."""
+    aliases: Mapping[str, Sequence[int]] = {}
+    """Further names, each with the positions of the labels that it stands for."""
 
 
 class Cells(NamedTuple):
@@ -61,3 +64,7 @@ class PlanQuantity:
     """
     refuses_rule: Callable[[Any], tuple[str, str] | None] = lambda rule: None
     """Likewise for a compiled `Rule`, if it matters which entries share a row."""
+    narrowed: "Callable[[Any, Any], PlanQuantity] | None" = None
+    """Given an instance and a `Constraint`, returns the quantity with the cells that this needs."""
+    is_in_view: Callable[[Any], bool] = lambda rule: False
+    """Whether the instance's view, and so each model of it, holds a `Rule` without any rows."""

@@ -16,8 +16,10 @@ from planner.api.sources import problem_of
 from planner.api.stages import Stage, best_of, sign_of
 from planner.models.base.evaluation import Reason, Violation
 from planner.models.base.instance import Instance
-from planner.models.constraints.check import with_rule_violations
+from planner.models.base.rounding import COMBINATORIAL
+from planner.models.constraints.check import evaluate_plan, with_rule_violations
 from planner.models.constraints.fields import without_constraints
+from planner.results.assessment import matches
 from planner.results.recompute import Findings
 from planner.results.restrictions import RELAXED
 from planner.solvers.contract import Answer, Method, Progress
@@ -93,7 +95,13 @@ def solve_relaxed(
     # The method's own baselines have no plans that could be checked.
     value = None if evaluation.violations else evaluation.objective.value
     answer = replace(stage.answer, baselines={} if value is None else {RELAXED: value})
-    checked = with_rule_violations(problem_of(instance).model, instance, plan, evaluation)
+    model = problem_of(instance).model
+    if instance._has_constraints_in_view:  # The plan may take longer under them.
+        checked = evaluate_plan(model, instance, plan)
+        if checked.objective != evaluation.objective:
+            answer = replace(answer, objective=checked.objective.value, statistics={})
+    else:
+        checked = with_rule_violations(model, instance, plan, evaluation)
     return replace(stage, answer=answer, findings=replace(stage.findings, evaluation=checked))
 
 
@@ -135,6 +143,33 @@ def fitted(
     return _merged(instance, incumbent, fit, request.tolerance, prefers_fit=is_partly_met)
 
 
+def searched_again(
+    instance: Instance,
+    relaxed: Stage,
+    request: Request,
+    search: Callable[[Instance, Request], Stage],
+) -> Stage:
+    """Return what `fitted` does, for an instance whose own search meets its constraints."""
+    evaluation = relaxed.findings.evaluation
+    if relaxed.is_defective:
+        return relaxed
+    if relaxed.answer.infeasible:  # The constraints may add reasons, which `verify` expects.
+        return search(instance, request)
+
+    incumbent = relaxed
+    if evaluation is None or evaluation.violations:
+        incumbent = _without_plan(relaxed, evaluation.violations if evaluation else ())
+    else:
+        free_value = relaxed.answer.baselines.get(RELAXED)
+        has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
+        if matches(evaluation.objective.value, free_value, COMBINATORIAL) and not has_left_time:
+            return relaxed
+
+    if relaxed.stopped_by in ("interrupt", "memory"):
+        return incumbent
+    return _merged(instance, incumbent, search(instance, request), request.tolerance)
+
+
 def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
     """Return a stage whose plan violates constraints as one without a plan, which says why."""
     reasons = tuple(
@@ -154,7 +189,7 @@ def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
 
 
 def _merged(
-    instance: Instance, incumbent: Stage, fit: Stage, tolerance: float, *, prefers_fit: bool
+    instance: Instance, incumbent: Stage, fit: Stage, tolerance: float, *, prefers_fit: bool = False
 ) -> Stage:
     """Return the better plan of both stages with their strongest bounds, and their total times."""
     stages = [fit, incumbent] if incumbent.answer.plan is None or prefers_fit else [incumbent, fit]

@@ -18,6 +18,7 @@ from planner.models.base.errors import PicklableError
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import certificate_violation, compare_values
 from planner.models.base.rounding import agrees, lower
+from planner.models.flow_splitting.constraints.cuts import ruled_cut_bound, ruled_jobs_bound
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.bounds import (
@@ -36,6 +37,7 @@ from planner.models.flow_splitting.proofs.certificate import (
     DegreeProof,
     EnumerationProof,
     MetricProof,
+    RuledCutProof,
     StepProof,
     UnreachableCertificate,
 )
@@ -74,7 +76,15 @@ def check_certificate(
     if isinstance(certificate, UnreachableCertificate):
         return _check_unreachable(instance, certificate)
 
-    view = instance.view
+    checked = _check_bounds(instance.view, certificate)
+    if checked.violations and instance._has_constraints_in_view:
+        # A bound without the constraints holds with them, but has another value on their view.
+        relaxed = _check_bounds(instance.free_view, certificate)
+        return checked if relaxed.violations else relaxed
+    return checked
+
+
+def _check_bounds(view: View, certificate: BoundsCertificate) -> CheckedBound:
     if len(certificate.steps) != len(view.steps):
         where = f"there are {len(certificate.steps)} proofs for {len(view.steps)} steps"
         return _rejected("certificate-shape", where)
@@ -150,6 +160,8 @@ def _recompute(view: View, step: Step, proof: StepProof, where: str) -> float:
     """
     if isinstance(proof, DegreeProof):
         return degree_bound(view, step)
+    if isinstance(proof, RuledCutProof):
+        return ruled_jobs_bound(view, step) if proof.by_phase else ruled_cut_bound(view, step)
     if isinstance(proof, MetricProof):
         return _recompute_metric(view, step, proof, where)
     if isinstance(proof, ArcMetricProof):

@@ -43,7 +43,7 @@ def _cells(name: str, stages: int | None, given: Fields) -> Cells:
     stage, pool = np.divmod(entry, cells_per_stage)
 
     numbers = [str(number) for number in range(label_count)]
-    columns = {"stage": Column(numbers, stage, aliases={"last": numbers[stages - 1]})}
+    columns = {"stage": Column(numbers, stage, aliases={"last": [stages - 1]})}
     if name != LAYERS:
         columns["pool"] = Column(pools, pool)
     return Cells(columns=columns, entry=entry, is_of_one_plan=True)
