@@ -57,7 +57,7 @@ FORMAT = Format(
     },
     target=Target(
         program="torch.distributed",
-        loaded_in=("PyTorch 2.13.0",),
+        loaded_in=("PyTorch 2.16.0",),
         test="test_gossip_loops.py::test_six_ranks_have_the_stated_errors",
         note="The manual's function has the stated errors over gloo; NCCL was not run.",
     ),

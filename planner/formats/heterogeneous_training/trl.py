@@ -40,7 +40,7 @@ FORMAT = Format(
     },
     target=Target(
         program="TRL",
-        loaded_in=("TRL 1.20.0",),
+        loaded_in=("TRL 1.21.1",),
         test="test_fine_tuning.py::test_trl_trains_smollm2",
         note="Trains on a CPU, with the planned parameters and tokens. GPU kernels did not run.",
     ),

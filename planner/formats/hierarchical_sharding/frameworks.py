@@ -15,6 +15,7 @@ import textwrap
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from planner.formats.frameworks.gpu_support import VOLTA_PYTORCH
 from planner.formats.options import MissingOptionError, Options
 from planner.models.base.errors import CapabilityError
 from planner.models.descriptions.vendors import Generation, generation_of
@@ -263,7 +264,7 @@ def _micro_batches(count: int) -> str:
     return "1 micro-batch" if count == 1 else f"{count} micro-batches"
 
 
-_PACKAGES = {"fsdp2": "torch 2.13", "megatron-fsdp": "torch 2.13, megatron-core 0.21 and einops"}
+_PACKAGES = {"fsdp2": "torch 2.16", "megatron-fsdp": "torch 2.16, megatron-core 0.21 and einops"}
 _DTYPE_BY_BYTES = {2: "bfloat16", 4: "float32"}
 _LOSS_SCALING = "The file trains in fp16, so scale the loss with `torch.amp.GradScaler`."
 _SCALED_STEP = (
@@ -352,7 +353,7 @@ def _packages(name: str, instance: "HierarchicalSharding") -> str:
     if _needs_new_pytorch(instance):
         text += f" {NEEDS_NEW_PYTORCH}."
     if any(generation_of(pool.gpu.name) == Generation.VOLTA for pool in _pools(instance)):
-        text += " The V100 needs PyTorch's build for CUDA 12.6."  # PyTorch, issue 172352.
+        text += f" The V100 needs {VOLTA_PYTORCH}."
     return text
 
 

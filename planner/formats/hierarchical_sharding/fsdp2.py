@@ -45,7 +45,7 @@ FORMAT = Format(
     },
     target=Target(
         program="PyTorch FSDP2",
-        loaded_in=("PyTorch 2.13.0",),
+        loaded_in=("PyTorch 2.16.0",),
         test="test_fsdp2.py::test_a_step_of_every_baseline",
         note="A training step on four ranks matches a single device.",
     ),

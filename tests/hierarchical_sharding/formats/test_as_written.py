@@ -65,7 +65,7 @@ def test_other_plans_are_written_as_planned(memory, time, recomputes, tmp_path):
 @pytest.mark.parametrize("export", EXPORTS)
 def test_the_head_names_packages_and_assumptions(export, tmp_path):
     text = words_of(pl.solve(V100, "zero3"), export, tmp_path)
-    for words in ("torch 2.13", "CUDA 12.6", "unfused kernels, full loss", "fused=True"):
+    for words in ("torch 2.16", "2.14 for CUDA 12.6", "unfused kernels, full loss", "fused=True"):
         assert words in text
     assert ("megatron-core" in text) == (export == "megatron-fsdp")
 

@@ -37,7 +37,7 @@ def _use_one_thread_per_group():
     construct = gloo.__init__
 
     def with_one_thread(group, store, rank, size, timeout, enable_reconfigure=False):
-        assert not enable_reconfigure  # PyTorch 2.15 passes this argument.
+        assert not enable_reconfigure  # Newer PyTorch passes this argument.
         options = gloo._Options()
         options._devices = [gloo.create_device(interface="lo")]
         options._timeout = timeout
