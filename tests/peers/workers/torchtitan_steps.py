@@ -102,7 +102,7 @@ def train(path, folder):
     config.metrics.log_freq = 1
     trainer = config.build()
     losses = []
-    trainer.metrics_processor.log = lambda step, loss, *others, **more: losses.append(loss)
+    trainer.metrics_processor.log_async = lambda step, loss, *_, **__: losses.append(float(loss))
     trainer.train()
     if distributed.get_rank() == distributed.get_world_size() - 1:
         found = {"losses": losses, "tokens": trainer.engine.ntokens_seen}
