@@ -11,7 +11,6 @@ from planner.formats.frameworks.launch.features import FeatureName
 from planner.formats.frameworks.launch.packages import install_note, torchtitan_packages
 from planner.formats.frameworks.launch.ranks import OPTIONS, PROBLEMS, Launch, save
 from planner.formats.frameworks.launch.transports import group_patch
-from planner.formats.frameworks.obstacles import Obstacle
 from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
 from planner.formats.frameworks.torchtitan.model import model_notes
 from planner.formats.frameworks.torchtitan.recipe import INSTALL_COMMAND, VERSION, recipe
