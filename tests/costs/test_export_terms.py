@@ -42,7 +42,8 @@ def test_torchtitan_state_bytes_per_parameter_match_the_hand_count(changes, expe
     [
         ("layer", {"sharding": "none"}, (0, 0, 0, 2 * REDUCTION)),
         ("layer", {"sharding": "optimizer"}, (0, 0, GATHER, REDUCTION)),
-        ("output", {"sharding": "optimizer"}, (0, 0, GATHER, REDUCTION + GATHER)),
+        ("output", {"sharding": "optimizer"}, (0, 0, GATHER, REDUCTION)),
+        ("output", {"sharding": "optimizer", "micro_batches": 2}, (0, 0, GATHER, 13)),
         ("layer", {"sharding": "gradients"}, (GATHER, REDUCTION, 0, 0)),
         ("layer", {"sharding": "gradients", "pipeline": 2}, (0, 0, GATHER, REDUCTION)),
         ("output", {"sharding": "parameters"}, (GATHER, GATHER + REDUCTION, 0, 0)),
