@@ -57,7 +57,7 @@ FORMAT = Format(
     },
     target=Target(
         program="DeepSpeed",
-        loaded_in=("DeepSpeed 0.20.3",),
+        loaded_in=("DeepSpeed 0.20.4",),
         test="test_deepspeed.py::test_a_step_of_every_stage",
         note="A step of each ZeRO stage matches plain PyTorch. No quantisation kernel was run.",
     ),
