@@ -32,6 +32,11 @@ NORM_SHARE = 64 / TABLE
 HSDP = {"data": 4, "sharding": "parameters", "shard_group": 2}
 PLAIN = {
     "ZeRO-1": ({}, {}, pipeline([4], data=2, sharding="optimizer")),
+    "ZeRO-1, one micro-batch": (
+        {},
+        {"global_batch": 2},
+        pipeline([4], data=2, sharding="optimizer"),
+    ),
     "ZeRO-2": ({}, {}, pipeline([4], data=2, sharding="gradients")),
     "ZeRO-3": ({}, {}, pipeline([4], data=2, sharding="parameters")),
     "HSDP": ({}, {}, pipeline([4], **HSDP)),
@@ -39,15 +44,33 @@ PLAIN = {
 }
 """Changes of the model and of the job, and the plan."""
 TIED = {"tied": True}
+CHUNKED = {"loss_chunks": 2}
 FURTHER = {
     "ZeRO-2, tied": (TIED, {}, pipeline([4], data=2, sharding="gradients")),
-    "ZeRO-1, chunked loss": ({}, {"loss_chunks": 2}, pipeline([4], data=2, sharding="optimizer")),
+    "ZeRO-1, chunked loss": ({}, CHUNKED, pipeline([4], data=2, sharding="optimizer")),
     "ZeRO-1, tied, selective": (
         TIED,
         {},
         pipeline([4], 1, "selective", data=2, sharding="optimizer"),
     ),
     "HSDP, full recomputation": ({}, {}, pipeline([4], 1, "full", **HSDP)),
+    "ZeRO-3, tied, chunked loss": (TIED, CHUNKED, pipeline([4], data=2, sharding="parameters")),
+    "HSDP, tied, chunked loss": (TIED, CHUNKED, pipeline([4], **HSDP)),
+    "DDP, tied, chunked loss, one micro-batch": (
+        TIED,
+        CHUNKED | {"global_batch": 2},
+        pipeline([4], data=2, sharding="none"),
+    ),
+    "ZeRO-1, chunked loss, one micro-batch": (
+        {},
+        CHUNKED | {"global_batch": 2},
+        pipeline([4], data=2, sharding="optimizer"),
+    ),
+    "HSDP, tied, chunked loss, one micro-batch": (
+        TIED,
+        CHUNKED | {"global_batch": 4},
+        pipeline([4], **HSDP),
+    ),
     "ZeRO-2, two stages": ({}, {}, pipeline([1, 3], data=2, sharding="gradients")),
     "ZeRO-3, interleaved, full recomputation": (
         {},
@@ -61,8 +84,8 @@ def exported(cases, folder):
     """Return the result of each case by the path of its recipe."""
     results = {}
     for number, (model, training, plan) in enumerate(cases.values()):
-        batch = MICRO_BATCHES * plan["data"]
-        instance = job(MODEL | model, global_batch=batch, framework="torchtitan", **training)
+        usual = {"global_batch": MICRO_BATCHES * plan["data"], "framework": "torchtitan"}
+        instance = job(MODEL | model, **usual | training)
         result = pl.evaluate(instance, plan)
         (path,) = pl.export(result, "torchtitan", folder / f"recipe{number}.py")
         results[path] = result
@@ -127,7 +150,7 @@ def test_fsdp2_under_the_settings_of_a_recipe(run_worker, record_figures, tmp_pa
     compare(PLAIN, results, found, record_figures, tolerance=0)
 
 
-@needs("torchtitan", "0.4")
+@needs("torchtitan", "0.5")
 def test_torchtitans_trainer(run_worker, record_figures, tmp_path):
     cases = PLAIN | FURTHER
     results = exported(cases, tmp_path)

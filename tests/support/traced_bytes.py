@@ -1,6 +1,6 @@
 """The bytes per token that were traced in each kind of layer of a job, in order of appearance.
 
-`tests/peers/test_layer_memory.py` repeats the traces in Megatron-Core 0.21 and TorchTitan 0.4.
+`tests/peers/test_layer_memory.py` repeats the traces in Megatron-Core 0.21 and TorchTitan 0.5.
 """
 
 from functools import partial
@@ -58,33 +58,33 @@ TRACED = {
     torchtitan("llama-3-8b"): [140_168],
     torchtitan("mistral-7b-v0.1"): [140_168],
     torchtitan("qwen3-8b"): [138_536],
-    torchtitan("qwen3.5-9b"): [176_712, 162_456],
-    torchtitan("qwen3.5-35b"): [185_238, 167_902],
-    torchtitan("mixtral-8x7b"): [259_332],
-    torchtitan("qwen3-30b"): [148_580],
-    torchtitan("glm-4.5-air"): [152_584, 294_868],
-    torchtitan("glm-4.5"): [195_880, 369_908],
-    torchtitan("gpt-oss-20b"): [166_388, 166_388],
-    torchtitan("deepseek-v3"): [373_776, 604_504],
+    torchtitan("qwen3.5-9b"): [176_520, 154_264],
+    torchtitan("qwen3.5-35b"): [185_110, 159_774],
+    torchtitan("mixtral-8x7b"): [259_348],
+    torchtitan("qwen3-30b"): [148_644],
+    torchtitan("glm-4.5-air"): [152_584, 294_932],
+    torchtitan("glm-4.5"): [195_880, 369_972],
+    torchtitan("gpt-oss-20b"): [166_420, 166_420],
+    torchtitan("deepseek-v3"): [373_776, 604_568],
     # With its `selective` recomputation.
     torchtitan("llama-3-8b", "selective"): [94_336],
-    torchtitan("qwen3.5-35b", "selective"): [143_106, 107_906],
-    torchtitan("qwen3-30b", "selective"): [93_120],
-    torchtitan("gpt-oss-20b", "selective"): [108_192, 108_192],
-    torchtitan("deepseek-v3", "selective"): [254_592, 419_776],
+    torchtitan("qwen3.5-35b", "selective"): [143_042, 107_970],
+    torchtitan("qwen3-30b", "selective"): [93_184],
+    torchtitan("gpt-oss-20b", "selective"): [85_184, 85_184],
+    torchtitan("deepseek-v3", "selective"): [254_592, 419_840],
     # With tensor parallelism.
-    torchtitan("qwen3-30b", tensor=4): [40_985],
-    torchtitan("qwen3-30b", "selective", tensor=4): [27_376],
-    torchtitan("deepseek-v3", tensor=8): [79_433, 110_066],
-    torchtitan("glm-4.5-air", tensor=2, context=2): [86_788, 162_026],
-    torchtitan("qwen3.5-9b", tensor=4): [56_466, 53_286],
+    torchtitan("qwen3-30b", tensor=4): [41_001],
+    torchtitan("qwen3-30b", "selective", tensor=4): [27_392],
+    torchtitan("deepseek-v3", tensor=8): [79_433, 110_074],
+    torchtitan("glm-4.5-air", tensor=2, context=2): [86_788, 162_058],
+    torchtitan("qwen3.5-9b", tensor=4): [56_418, 51_238],
     # With context parallelism.
     torchtitan("llama-3-8b", context=4): [152_456],
     torchtitan("llama-3-8b", "selective", context=4): [110_720],
-    torchtitan("deepseek-v3", context=4): [720_912, 951_640],
-    torchtitan("deepseek-v3", "selective", context=4): [455_808, 620_992],
-    torchtitan("qwen3.5-9b", context=4): [176_712, 174_744],
-    torchtitan("gpt-oss-20b", context=4): [172_532, 172_532],
+    torchtitan("deepseek-v3", context=4): [720_912, 951_704],
+    torchtitan("deepseek-v3", "selective", context=4): [455_808, 621_056],
+    torchtitan("qwen3.5-9b", context=4): [176_520, 166_552],
+    torchtitan("gpt-oss-20b", context=4): [172_564, 172_564],
 }
 
 PEAKS = {

@@ -76,7 +76,7 @@ FAILURE_VALUES = {"mtbf": "100 h", "storage_bandwidth": "20 GB/s"}
 NO_SETTING = {
     "restricts the search, and the plan shows its effect": (
         "search limits memory_share reserved stock_deepep deepep_groups head_limit "
-        "attention_by_gpu chosen_expert_load"
+        "attention_by_gpu chosen_expert_load constraints"
     ),
     "describes the hardware, or corrects its prediction": (
         "clusters links nodes gpus_per_node nodes_per_domain gpu nics switches calibration speed "
@@ -161,8 +161,6 @@ WITHOUT_SETTING = {
     ("megatron", "start.sh"): NOT_TORCHTITAN,
     ("sbatch", "job.sbatch"): NOT_TORCHTITAN,
     ("torchtitan", "recipe.py"): TORCHTITAN | {"framework": NOT_TORCHTITAN["framework"]},
-    ("torchtitan", "flags.txt"): TORCHTITAN
-    | dict.fromkeys(("as_exported", "loss_chunks"), "those of the user's base recipe apply"),
     ("flagscale", "config.yaml"): DENSE_ONLY | {"flash_attention": "Transformer Engine chooses"},
     ("holmes", "clusters.json"): DENSE_ONLY,
     ("deepspeed-pipeline", "config.json"): DENSE_ONLY,

@@ -14,7 +14,6 @@ from types import SimpleNamespace
 
 os.environ["TORCHDYNAMO_DISABLE"] = "1"
 
-import compatibility  # noqa: F401
 import torch
 from attn_gym.linear import chunk_gdn
 from reference_model import logits_of, random_model, random_tokens
@@ -40,7 +39,7 @@ def varlen(self, query, key, value, *, attention_metadata, scale=None, out_trans
     places = torch.arange(len(query))
     documents = torch.bucketize(places, attention_metadata.cu_seq_q, right=True)
     distance = places[:, None] - places
-    left, right = (len(query) if side < 0 else side for side in self.window_size)
+    left, right = (len(query) if side < 0 else side for side in attention_metadata.window_size)
     is_visible = (documents[:, None] == documents) & (distance <= left) & (distance >= -right)
     by_head = (each.transpose(0, 1) for each in (query, key, value))
     output, sums = (each.transpose(0, 1) for each in attend(*by_head, is_visible, scale))

@@ -8,7 +8,6 @@ import json
 import runpy
 from types import SimpleNamespace
 
-import compatibility  # noqa: F401 - before TorchTitan
 import torch
 from live_tensors import Kernel, LiveTensors, compiled, delta_rule, saving_input, warm_up_compiler
 from reports import report_each
@@ -78,9 +77,9 @@ def parallel_model(config, context, folder):
     model._apply_fsdp = lambda **_: None
     model.parallelize(
         parallelism_context=context,
-        training=config.training,
+        precision=config.precision,
         parallelism=config.parallelism,
-        local_compile_regions=config.model.local_compile_regions,
+        local_compile=config.model.local_compile,
         activation_remat=config.activation_remat,
         dump_folder=folder,
     )

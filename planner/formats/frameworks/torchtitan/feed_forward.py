@@ -1,4 +1,4 @@
-"""Writes the Python source of a model's feed-forward blocks and experts for TorchTitan 0.4.
+"""Writes the Python source of a model's feed-forward blocks and experts for TorchTitan 0.5.
 
 The source is one function, `feed_forward(layer, split)`, where `split` holds the keyword argument
 for sequence parallelism. The file around it defines `HIDDEN`, `PARALLELISM` and the initialisers
@@ -112,7 +112,7 @@ def _routed_experts(model: "Transformer") -> Snippet:
     routed = flavors._make_gptoss_experts_config(
         hidden_dim={width}, layer_id=layer, enable_ep=enable_ep, **experts
     )
-    routed.activation_fn.swiglu_limit = {settings_of(model).activation_clamp}
+    routed.activation_fn.limit = {settings_of(model).activation_clamp}
 """
         return Snippet(["torchtitan.models.gpt_oss:flavors"], text)
 
