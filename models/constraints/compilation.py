@@ -140,8 +140,18 @@ def _quantity(
         raise _unknown("quantity", constraint.sum, list(by_name), ("sum",))
     quantity = by_name[constraint.sum]
 
+    # Which columns the cells have may depend on those that are named, so check the names first.
+    for place, name in _named_columns(constraint):
+        if name not in quantity.columns:
+            raise _unknown("column", name, list(quantity.columns), place)
+
     _check_form(quantity, constraint)
     return quantity
+
+
+def _named_columns(constraint: Constraint) -> Iterator[tuple[Place, str]]:
+    yield from ((("where", name), name) for name in constraint.where)
+    yield from ((("for_each",), name) for name in constraint.for_each)
 
 
 def _check_form(quantity: PlanQuantity, constraint: Constraint) -> None:
@@ -259,11 +269,12 @@ def _selected_labels(patterns: Sequence[str], name: str, column: Column, place: 
     for pattern in patterns:
         try:
             matches = selection.of(pattern)
+            unknown = selection.first_unknown(pattern) if matches else pattern
         except PydanticCustomError as error:
             raise _located(error, place) from None
 
-        if not matches:
-            raise _unknown(name, pattern, [*column.aliases, *column.labels], place)
+        if unknown is not None:
+            raise _unknown(name, unknown, [*column.aliases, *column.labels], place)
         is_selected[matches] = True
     return is_selected
 

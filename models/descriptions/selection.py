@@ -88,7 +88,8 @@ class Selection:
     def first_unknown(self, text: str) -> str | None:
         """Return the first name that selects nothing, as `n1` in `n[1-12]` for `n01` to `n12`."""
         selected = set(self.of(text))
-        for item in self.items_of(text):
+        ends = None if text in self._by_name else _RANGE.fullmatch(text)
+        for item in ends.groups() if ends else self.items_of(text):
             indices = self.of(item)  # By itself, it may reach a fallback that the text does not.
             if not indices or not selected.issuperset(indices):
                 return item

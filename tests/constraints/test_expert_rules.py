@@ -290,7 +290,7 @@ def test_the_export_has_the_map_and_warns_of_rebalancing(tmp_path, caplog):
         (rule("copies", where={"gpu": 0}, at_most=4), "Add `layer` to `for_each`"),
         (rule("copys", at_most=0), "copies"),
         (rule("copies", where={"nodes": 0}, at_most=0), "node"),
-        (rule("copies", where={"gpu": 12}, at_most=0), "12"),
+        (rule("copies", where={"gpu": "1-12"}, at_most=0), "there is no gpu `12`"),
         (rule("copies", where={"node": "!1"}, at_most=0), "To exclude labels"),
     ],
 )

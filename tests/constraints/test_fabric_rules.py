@@ -343,6 +343,8 @@ def test_rules_that_leave_no_route_are_named(rules, fields, code):
         (avoid(job="A", spine="spine0"), "job"),
         (avoid(core="core0"), "core"),
         (rule("share", at_most=0), "sum: traffic"),
+        (avoid(spine="spine[1-9]"), "there is no spine `spine"),
+        (avoid(spines="spine0"), "Did you mean `spine`"),
     ],
 )
 def test_other_rules_are_refused_with_the_nearest_that_works(constraint, words):
@@ -378,6 +380,8 @@ def test_no_gain_is_claimed_over_ecmp_that_breaks_a_rule(tmp_path, caplog):
 
     pl.export(result, "plan-csv", tmp_path / "paths.csv")
     assert "spine0" not in (tmp_path / "paths.csv").read_text()
+    pl.export(result, "frr-policy", tmp_path / "routes.txt", options={"example": True})
+    assert "ECMP, " not in caplog.text
     for text in caplog.text, str(result):
         assert "to 80 %" in " ".join(text.split())
         assert "If a link fails" in text
@@ -435,3 +439,9 @@ def test_flows_that_share_a_next_hop_share_their_avoided_spines():
 
     result = pl.solve(fabric({"flows": flows, "routes": "per_target"}, *rules, spines=2))
     assert [reason.code for reason in result.why] == ["flow-barred"]
+
+
+@pytest.mark.parametrize("routes", ["per_target_or_ecmp", "per_target"])
+def test_a_quota_on_hashed_flows_is_said_to_hold_in_the_mean(routes):
+    result = pl.solve(fabric({"collective": RING, "routes": routes}, cap("*", "spine0", "9 GB")))
+    assert ("only in the mean" in " ".join(str(result).split())) == (routes != "per_target")
