@@ -28,6 +28,8 @@ _NEEDS = {
     "gpu_hours": ("Training tokens",),
 }
 """The optional fields without which no case has a value in a metric."""
+_UNPRICED = ("Servers", "NICs per server", "NIC rate", "Leaf-spine link rate")
+"""The fields that change what a fabric costs, but not the numbers of its switches and cables."""
 
 
 def choose_of(
@@ -88,10 +90,14 @@ def _checked_number(value: Any, label: str, field: FormField) -> Any:
 
 
 def check_needs(filled: Filled, choose: Mapping[str, Any]) -> None:
-    """Refuse a goal or a limit for whose metric a field is empty; raises `InputError`."""
+    """Refuse a goal or a limit that lacks a value or a price; raises `InputError`."""
     goal = choose.get("minimise")
     if isinstance(goal, dict):
         goal = WEIGHTED_SUM
+        for label in _UNPRICED:
+            if len(filled.get(label, ())) > 1:
+                fix = "Give one value, and ask again with the prices of each other one."
+                raise refuse("axis-form", "the prices would ignore this difference", fix, label)
 
     for metric in (goal, *choose.get("at_most", ())):
         for label in _NEEDS.get(metric or "", ()):

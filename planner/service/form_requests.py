@@ -144,15 +144,19 @@ def _single_values(
         text, *others = filled[label]
         if others:
             raise refuse("axis-form", "this field cannot vary", "Give one value.", label)
-        unless = field.choices_unless.get(text, {})
-        if all(is_hidden(unless, visible(problem, case)) for case in cases_of(filled)):
-            message = f"{quote(text)} does not apply with this {quote(next(iter(unless)))}"
-            raise refuse("choice-unsupported", message, "Choose another.", label)
-
+        _require_offered(problem, label, text, cases_of(filled))
         value = _read_field(field, label, text, files={})
         if value not in (None, ""):
             given[label] = value
     return given
+
+
+def _require_offered(problem: str, label: str, text: str, cases: list[Case]) -> None:
+    """Refuse a choice that applies in none of the cases."""
+    unless = forms()[problem][label].choices_unless.get(text, {})
+    if all(is_hidden(unless, visible(problem, case)) for case in cases):
+        message = f"{quote(text)} does not apply with this {quote(next(iter(unless)))}"
+        raise refuse("choice-unsupported", message, "Choose another.", label)
 
 
 def _distinct_values(problem: str, body: FormBody) -> Filled:
@@ -186,6 +190,7 @@ def _values_by_path(problem: str, case: Case, files: Files) -> dict[str, Any]:
         if field.decides or field.is_scenario:
             continue
 
+        _require_offered(problem, label, text, [case])
         value = _read_field(field, label, text, files)
         if value not in (None, ""):
             values[field.path] = value

@@ -10,6 +10,7 @@ from planner.models.base.errors import refuse
 _SERVERS = "cluster.pools[0].nodes"
 _NICS = "cluster.pools[0].nics[0].count"
 _RAILS = "cluster.fabrics.eth.rails"
+_FAILED_LINKS = "cluster.fabrics.eth.failed_links"
 _PASS = "workload.tokens_per_pass"
 
 
@@ -42,6 +43,10 @@ def _with_two_jobs(values: dict[str, Any]) -> dict[str, Any]:
     first["ranks"] = first_servers * nics
     second = {key: values.pop(f"second.{key}") for key in ("operation", "size")}
     second |= {"ranks": second_servers * nics, "offset": first["ranks"]}
+
+    # A failure under one job would spare the other, and so understate what a design needs.
+    if _FAILED_LINKS in values:
+        values[_FAILED_LINKS] = [["leaf*", spine] for _, spine in values[_FAILED_LINKS]]
 
     jobs = [{"name": "first", "collective": first}, {"name": "second", "collective": second}]
     return values | {"workload.collective": None, "workload.jobs": jobs}

@@ -36,13 +36,16 @@ flow_splitting:
       One: [[leaf0, spine0]]
       Two on one leaf: [[leaf0, spine0], [leaf0, spine1]]
       Two on different leaves: [[leaf0, spine0], [leaf1, spine1]]
+    choices_unless:
+      Two on different leaves: &two_jobs {Second job: [All-reduce, All-gather, Reduce-scatter, All-to-all]}
+    hint: Of the first leaves. With two jobs, every leaf loses them, so that no job is spared.
   Routing: {path: workload.routes, choices: {BGP routes and ECMP: per_target_or_ecmp, One route per NIC (BGP): per_target, Split flows: per_flow}}
   Goal:
     path: choose
     choices: {None: null, Fewest cables: {minimise: cables}, Fewest switches: {minimise: switches},
       Lowest price: {minimise: {}}, Highest bus bandwidth: {maximise: bus_bandwidth}}
     choices_unless:
-      Highest bus bandwidth: &two_jobs {Second job: [All-reduce, All-gather, Reduce-scatter, All-to-all]}
+      Highest bus bandwidth: *two_jobs
     hint: Each design is judged by the worst of its failed links.
   Price per switch:
     path: choose.minimise.switches

@@ -6,10 +6,12 @@ import pytest
 from repeats import repeated
 
 import planner as pl
+from planner.formats.expert_placement.sglang_launch import launch_of
 from planner.models.expert_placement.costs.memory_fix import memory_fix
 from planner.models.expert_placement.costs.sglang_obstacles import start_obstacle
 from planner.models.expert_placement.costs.sglang_settings import candidates, server_of
 from planner.models.expert_placement.evaluation.memory_verdict import shortfall_of
+from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.model_sizes import named_sizes
 
 
@@ -34,13 +36,13 @@ def test_a_load_that_fits_leads_the_headline():
     assert "fit" not in without_requests
 
     data["workload"]["requests"] = 2000
-    expected = f"2,000 requests of 8,000 tokens fit, with room for 2,448. {without_requests}"
+    expected = f"2,000 requests of 8,000 tokens fit, with room for 2,448 in all. {without_requests}"
     assert pl.solve(data, "contiguous").headline == expected
 
 
 def test_the_stated_room_is_no_more_than_the_batches_run():
     result = pl.solve(question("qwen3-30b", context=64, requests=1), "contiguous")
-    assert result.headline.startswith("1 request of 64 tokens fits, with room for 1,024.")
+    assert result.headline.startswith("1 request of 64 tokens fits, with room for 1,024 in all.")
 
 
 def test_an_unknown_capacity_is_not_said_to_fit():
@@ -134,3 +136,10 @@ def test_a_wide_group_fails_for_its_batches_and_not_its_weights():
     shortfall = shortfall_of(found)
     assert "smallest batches of 640 GPUs need a reserve of 56.8 GB" in shortfall.reason
     assert memory_fix(found.view).startswith("To start the server")
+
+
+def test_a_few_long_requests_leave_sglang_a_batch_to_capture():
+    """With attention over 8 GPUs, SGLang 1.0.1 captures only batches of 8, 16 and so on."""
+    data = question("deepseek-v3", cluster="dgx_h200", phase="decode", requests=6, context=60000)
+    flags = launch_of(pl.load(data).view, family_of("deepseek-v3"), uses_lp=False).flags
+    assert {"--cuda-graph-max-bs-decode 8", "--max-running-requests 7"} <= set(flags)

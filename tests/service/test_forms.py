@@ -423,3 +423,20 @@ def test_goals_and_limits_have_the_labels_and_units_of_the_table(tmp_path, probl
         series = table.compared_series(*choose.values())
         assert text.lower().endswith(series.label.lower())
         assert None not in series.values
+
+
+@pytest.mark.parametrize("rails", ["None", "One per NIC"])
+def test_a_failed_link_spares_neither_of_two_jobs(rails):
+    values = TWO_JOBS | {"Failed links": "One", "Spines": "4", "Rails": rails}
+    instance, _ = load(request(FLOWS, values))
+    working_uplinks = (instance.view.fabric.up > 0).sum(axis=(1, 2))
+    assert working_uplinks.tolist() == [3] * 8
+
+    with pytest.raises(InputError, match="does not apply"):
+        request(FLOWS, values | {"Failed links": "Two on different leaves"})
+
+
+def test_one_price_cannot_choose_between_link_rates():
+    prices = {"Goal": "Lowest price", "Price per switch": "9", "Price per cable": "1"}
+    with pytest.raises(InputError, match="prices would ignore"):
+        request(FLOWS, prices | {"Leaf-spine link rate": ["400 Gbit/s", "800 Gbit/s"]})

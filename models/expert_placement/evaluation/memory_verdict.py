@@ -69,7 +69,7 @@ def fit_sentence(server: Server) -> str | None:
 
     load = f"{counted(requests, 'request')} of {counted(workload.context or 0, 'token')}"
     verb = "fits" if requests == 1 else "fit"
-    return f"{load} {verb}, with room for {server.capacity:,}."
+    return f"{load} {verb}, with room for {server.capacity:,} in all."
 
 
 def attention_layout(server: Server) -> str:

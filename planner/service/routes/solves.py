@@ -213,7 +213,9 @@ def listed_changes(
     given = forms.edits(problem, body.form) if body.form else changes
     if isinstance(given, dict):
         given = [f"{path}={label_of(value)}" for path, value in given.items()]
-    listed = [*given[:_LISTED_CHANGES], *body.form_changes[:_LISTED_CHANGES]]
+    if not body.form:  # A form has few fields, and its limits come last.
+        given = given[:_LISTED_CHANGES]
+    listed = [*given, *body.form_changes[:_LISTED_CHANGES]]
     return [shorten(change, _CHANGE_CHARACTERS) for change in listed]
 
 
