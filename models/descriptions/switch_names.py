@@ -2,7 +2,7 @@
 
 A spine or core switch has a *position*, such as `pod0/spine1` or `spine1/core0`, and may have a
 real name too. A *bare* position, such as `spine1`, stands for that switch in every pod and plane.
-A real name always wins over a position.
+A real name always wins over a position, and one such as `spine01` also rules out the bare `spine1`.
 """
 
 import functools
@@ -15,6 +15,7 @@ from planner.models.descriptions.selection import Selection
 
 _POSITION = re.compile(r"(spine|core)[0-9]+")
 _PLANE = re.compile(r"^plane[0-9]+/")
+_LEADING_ZEROS = re.compile(r"(?<=[a-z])[-_]?0*(?=[0-9]+$)")
 _POD = re.compile(r"^pod[0-9]+/")
 
 
@@ -23,7 +24,8 @@ def switch_selection(names: Sequence[str], positions: Sequence[str]) -> Selectio
 
     If real names look like positions, a text selects by position only where it matches no name.
     """
-    real_names = (name for name, position in zip(names, positions, strict=True) if name != position)
+    real_names = [name for name, position in zip(names, positions, strict=True) if name != position]
+    shadowed = shadowed_by(real_names)
     bare_positions = {_bare(position) for position in positions}
     has_lookalikes = any(
         _bare(name) in bare_positions or _POSITION.fullmatch(_bare(name)) for name in real_names
@@ -39,7 +41,7 @@ def switch_selection(names: Sequence[str], positions: Sequence[str]) -> Selectio
 
         forms = dict.fromkeys([position, _PLANE.sub("", position), _bare(position)])
         for form in forms:
-            if form not in (name, in_any_plane):
+            if form not in (name, in_any_plane) and form not in shadowed:
                 by_position[form].append(switch)
     return Selection(names, dict(aliases), dict(fallbacks))
 
@@ -49,6 +51,12 @@ def _bare(position: str) -> str:
     in_pod = _POD.sub("", _PLANE.sub("", position))
     last = in_pod.rpartition("/")[2]
     return last if _POSITION.fullmatch(last) else in_pod
+
+
+def shadowed_by(real_names: Iterable[str]) -> set[str]:
+    """Return the texts that a reader would take for real names, and so cannot be positions."""
+    names = set(real_names)
+    return names | {_LEADING_ZEROS.sub("", name.lower()) for name in names}
 
 
 def in_every_pod(spine: str) -> str:
@@ -128,7 +136,7 @@ class ClosSwitches:
 
     @functools.cached_property
     def _shadowed(self) -> set[str]:
-        return set(self._real_names.values())
+        return shadowed_by(self._real_names.values())
 
     def spines_by_pod(self, spines: str) -> dict[int, list[int]]:
         """Return the selected spines of each pod that has any."""

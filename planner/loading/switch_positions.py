@@ -11,7 +11,7 @@ from typing import Any
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path
 from planner.loading.documents.tree import at, put, remove
-from planner.models.descriptions.switch_names import in_every_pod
+from planner.models.descriptions.switch_names import in_every_pod, shadowed_by
 
 _FORMER_KEY = "switch_names"
 _KEY = "real_names"
@@ -72,9 +72,9 @@ def _fabrics(data: Any) -> Iterator[Path]:
 
 
 def _shadowed(names: dict[Any, Any]) -> set[str]:
-    """Return the bare positions of spines that are also the real name of some switch."""
+    """Return the bare positions of spines that read like the real name of some switch."""
     bare_positions = {part for position in names for part in str(position).split("/")}
-    return bare_positions.intersection(map(str, names.values()))
+    return bare_positions.intersection(shadowed_by(map(str, names.values())))
 
 
 def _spine_paths(data: Any, fabric: Path) -> Iterator[Path]:

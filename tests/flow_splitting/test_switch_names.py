@@ -272,3 +272,20 @@ def test_a_stored_case_keeps_its_identity_and_a_real_name_gets_another():
     assert former["topology"]["switch_names"] == NAMES
     assert former["topology"]["failed_links"] == [{"leaf": "leaf1", "spine": "spine1"}]
     assert digest(identity(TREE)) != digest(former)
+
+
+PADDED = {position: f"{name[:-1]}0{name[-1]}" for position, name in NAMES.items()}
+
+
+@pytest.mark.parametrize(
+    "field", [{"failed_switches": ["spine1"]}, {"failed_links": [["leaf1", "spine1"]]}]
+)
+def test_a_real_name_without_its_leading_zero_is_not_taken_for_a_position(field):
+    with pytest.raises(pl.InputError, match="spine01"):
+        pl.load(data(TREE | {"real_names": PADDED} | field))
+
+
+def test_a_former_file_with_padded_names_keeps_its_positions():
+    instance = pl.load(data(FORMER_TREE | {"switch_names": PADDED} | BY_POSITION))
+    intact = TREE | {"real_names": PADDED}
+    assert changed(instance, intact) == {"leaf1 spine02", "leaf4 spine04", "core03 spine04"}

@@ -156,3 +156,13 @@
   topology: {links: [{a: x, b: y}]}
   workload: {demands: [{from: x, to: y, min_fidelity: 0.7, rate: 2 Hz}]}
   constraints: [{name: one, sum: admitted, terms: [{times: 2}], at_most: 2}]
+- problem: expert_placement
+  topology: {gpus: 2}
+  objective: load
+  workload: {loads: [[3, 1]]}
+  constraints: [{name: few, sum: copies, terms: [{times: 2}], at_most: 64}]
+- problem: heterogeneous_training
+  cluster: {base: dgx_h100, nodes: 1}
+  model: llama-3-8b
+  job: {sequence: 1024, global_batch: 8}
+  constraints: [{name: few, sum: gpus, terms: [{times: 2}], at_most: 64}]

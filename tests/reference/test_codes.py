@@ -126,7 +126,7 @@ def endings(tree: ast.AST) -> set[str]:
         and len(node.values) == 2
         and isinstance(node.values[-1], ast.Constant)
         and re.fullmatch(r"-[a-z]+", str(node.values[-1].value))
-    } - {"-shm", "-wal", "-bit"}  # These end the names of SQLite's files, and of number formats.
+    } - {"-shm", "-wal", "-bit", "-experts"}  # These end names of SQLite files and number formats.
 
 
 def test_codes_that_are_raised_are_those_declared() -> None:

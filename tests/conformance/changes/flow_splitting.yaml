@@ -43,4 +43,4 @@
 - {set: {workload.collective.per_nic: false}, objective: rises}
 - {set: {workload.collective.step: 3}, objective: falls}
 - {set: {"cluster.pools[0].nics[0].fabric": ib}, objective: refused, says: no NIC is on a fabric}
-- {set: {constraints: [{name: drain, sum: share, at_most: 0}]}, objective: refused, says: pin}
+- {set: {constraints: [{name: drain, sum: share, at_most: 0}]}, objective: refused, says: traffic}

@@ -15,14 +15,18 @@ from planner.models.base.plan_quantity import PlanQuantity
 from planner.models.base.quantities import PERCENT, SIZE
 from planner.models.constraints.fields import Constraint
 from planner.models.constraints.rule import Rule
-from planner.models.flow_splitting.constraints import passages
-from planner.models.flow_splitting.constraints.links import (
+from planner.models.flow_splitting.network.constraints import passages
+from planner.models.flow_splitting.network.constraints.links import (
     link_cells,
     link_traffic,
     link_utilisation,
 )
-from planner.models.flow_splitting.constraints.passages import Passages
-from planner.models.flow_splitting.constraints.ruled_view import Avoidance, with_bars, with_rates
+from planner.models.flow_splitting.network.constraints.passages import Passages
+from planner.models.flow_splitting.network.constraints.ruled_view import (
+    Avoidance,
+    with_bars,
+    with_rates,
+)
 from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed
