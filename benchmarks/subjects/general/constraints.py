@@ -31,8 +31,9 @@ WITH_RULES = (
 ADDED_RULES: dict[str, dict[str, Any]] = {
     "expert_placement/deepseek_on_dgx": {
         "sum": "copies",
-        "for_each": ["layer", "node", "expert"],
-        "at_most": 1,
+        "where": {"load_rank": "0-15"},
+        "for_each": ["layer", "gpu"],
+        "at_most": 2,
     },
     "hierarchical_sharding/llama_70b_h100": {"sum": "memory", "at_most": "48 GiB"},
     "flow_splitting/sndlib_germany50": {
