@@ -50,7 +50,7 @@ FORMAT = Format(
     },
     target=Target(
         program="vLLM, SGLang",
-        loaded_in=("vLLM 0.36.0", "SGLang 1.0.1"),
+        loaded_in=("vLLM 0.36.0", "SGLang 1.0.2"),
         test="test_server_flags.py::test_vllm_overlaps_from_the_threshold",
         note=(
             "Told of an H100, both accept the flags with the settings that the export prints. "

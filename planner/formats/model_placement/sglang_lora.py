@@ -25,7 +25,7 @@ FORMAT = Format(
     options=NODE,
     target=Target(
         program="SGLang",
-        loaded_in=("SGLang 1.0.1",),
+        loaded_in=("SGLang 1.0.2",),
         test="test_server_flags.py::test_sglang_overlaps_and_keeps_the_residents",
         note="It accepts the flags and keeps the pinned adapters; no server was started.",
     ),

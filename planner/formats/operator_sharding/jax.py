@@ -27,7 +27,7 @@ FORMAT = Format(
     write="planner.formats.operator_sharding.jax:write",
     target=Target(
         program="JAX",
-        loaded_in=("JAX 0.10.2",),
+        loaded_in=("JAX 0.12.2",),
         test="test_sharded_operators.py::test_jax_on_eight_devices",
         note="Loss and gradients on eight devices match a single device.",
     ),

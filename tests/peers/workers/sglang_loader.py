@@ -72,6 +72,10 @@ def reported(gpu):
             "sglang.srt.layers.quantization.marlin_utils.get_device_capability",
             return_value=(major, minor),
         ),
+        mock.patch(
+            "sglang.srt.layers.quantization.modelopt_quant._worker_device_capability",
+            return_value=(major, minor),
+        ),
         mock.patch("sglang.srt.layers.deep_gemm_wrapper.ENABLE_JIT_DEEPGEMM", major >= 9),
         mock.patch.object(memory_hook, "get_device_memory_capacity", return_value=MEMORY_MIB[gpu]),
     ):
