@@ -246,6 +246,7 @@ def start(path):
     listed = os.environ.get("CUDA_VISIBLE_DEVICES")
     visible = len(listed.split(",")) if listed else command["gpus"]
     torch.cuda.device_count = lambda: visible
+    torch.cuda.is_available = lambda: False  # Its check by NVML would use that count.
     training_args.is_torch_bf16_gpu_available = lambda: True
     training_args.is_torch_tf32_available = lambda: True
     os.environ["ACCELERATE_TORCH_DEVICE"] = "cpu"
