@@ -9,7 +9,8 @@ from planner.loading.former_weights import (
 )
 from planner.loading.load import override
 from planner.service.bodies import SolveBody
-from planner.service.intake import StudyBody, document_of, inlined_instance, study_document
+from planner.service.intake import StudyBody, inlined_instance, study_document
+from planner.service.sent_files import document_of
 
 
 def earlier_solve(body: SolveBody) -> SolveBody:
