@@ -21,13 +21,13 @@ from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.constraints.rule import Rule
+from planner.models.flow_splitting.costs.constraints.kinds import is_cap
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.evaluation.budgets import budgets
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.evaluation.outcome import DEMAND_TOLERANCE
 from planner.models.flow_splitting.evaluation.subflows import unequal_flows
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.kinds import is_cap
 from planner.models.flow_splitting.network.routes import NO_PATH, Routes
 from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan, TieredPlan
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows

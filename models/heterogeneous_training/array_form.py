@@ -11,16 +11,16 @@ from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.constraints.rule import Rule
+from planner.models.heterogeneous_training.costs.constraints.quantities import (
+    LAYERS,
+    plan_values,
+)
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.structure import has_short_stage
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan
-from planner.models.heterogeneous_training.search_space.constraints.quantities import (
-    LAYERS,
-    plan_values,
-)
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 
 

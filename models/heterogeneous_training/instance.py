@@ -27,15 +27,15 @@ from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.constraints.fields import constraints_of
 from planner.models.descriptions.job import EXPERT_LOADS
+from planner.models.heterogeneous_training.costs.constraints.stage_limits import (
+    PipelineRules,
+)
 from planner.models.heterogeneous_training.input import implied
 from planner.models.heterogeneous_training.input.defaults import DEFAULTS
 from planner.models.heterogeneous_training.input.fields import Fields, Limits, Training
 from planner.models.heterogeneous_training.input.machines import Cluster, has_few_old_gpus
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.search_space.combinations import count_families
-from planner.models.heterogeneous_training.search_space.constraints.stage_limits import (
-    PipelineRules,
-)
 from planner.models.heterogeneous_training.search_space.placements import has_nic_bound_links
 from planner.models.heterogeneous_training.validation.errors import issue
 from planner.models.heterogeneous_training.validation.issues import find_issues

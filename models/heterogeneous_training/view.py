@@ -23,6 +23,9 @@ from planner.models.costs.memory import state_bytes
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
 from planner.models.heterogeneous_training.costs.base_view import BaseView
+from planner.models.heterogeneous_training.costs.constraints.stage_limits import (
+    PipelineRules,
+)
 from planner.models.heterogeneous_training.costs.layers import (
     LayerCosts,
     measured_costs,
@@ -43,9 +46,6 @@ from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
 from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.search_space.constraints.stage_limits import (
-    PipelineRules,
-)
 
 _ROUNDING = 1e-12
 """Relative tolerance of a memory limit."""

@@ -336,7 +336,7 @@ def test_runners_up_and_trials_meet_the_rules(tmp_path):
         sequence=2048,
         overrides=overrides,
     )
-    trials = pl.write_trials(summary.result, tmp_path).values()
+    trials = pl.trials(summary.result, tmp_path).values()
     for other in (*summary.runners_up, *trials):
         assert all(meets(other.plan, each) for each in rules)
 

@@ -10,7 +10,7 @@ from planner.api.training.question import job_fields, question
 from planner.models.base.errors import InputError
 from planner.models.base.measures import unit_name
 from planner.service.form_requests import EarlierForm, FormBody, posed
-from planner.service.forms import example, form_of_case, forms, visible
+from planner.service.forms import example, form_of_case, forms, is_hidden, visible
 from planner.service.intake import load, study_of
 from planner.service.settings import Settings
 from planner.studies.presentation.pictures import pictures
@@ -109,6 +109,8 @@ def test_every_combination_of_form_options_loads_and_shows_no_unused_field(probl
     choices = {label: field.choices for label, field in fields_of(problem).items() if field.choices}
     for values in itertools.product(*choices.values()):
         case = visible(problem, dict(zip(choices, values, strict=True)))
+        if any(is_hidden(fields[x].choices_unless.get(case[x], {}), case) for x in case):
+            continue  # The form does not offer this combination.
         unused = tuple(path for path, _ in load(request(problem, case))[0]._unused())
         assert not [label for label in case if fields[label].path.startswith(unused)], case
 

@@ -9,13 +9,13 @@ import math
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Evaluation, Metric
+from planner.models.flow_splitting.costs.constraints.cuts import ruled_jobs_bound
+from planner.models.flow_splitting.costs.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.costs.cuts import cut_times
 from planner.models.flow_splitting.costs.nic_time import nic_time, phase_times
 from planner.models.flow_splitting.evaluation.job_replay import JobTimes, replay_jobs
 from planner.models.flow_splitting.evaluation.startup import latency_time
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.cuts import ruled_jobs_bound
-from planner.models.flow_splitting.network.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
 
 RESTRICTIONS = {

@@ -12,8 +12,8 @@ rounded down.
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.costs.constraints.cuts import ruled_cut_bound
 from planner.models.flow_splitting.costs.counting import GroupKey, group_time, groups_by_tier
-from planner.models.flow_splitting.network.constraints.cuts import ruled_cut_bound
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Step
 from planner.models.flow_splitting.proofs.certificate import (

@@ -18,8 +18,8 @@ from planner.models.base.errors import PicklableError
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import certificate_violation, compare_values
 from planner.models.base.rounding import agrees, lower
+from planner.models.flow_splitting.costs.constraints.cuts import ruled_cut_bound, ruled_jobs_bound
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.cuts import ruled_cut_bound, ruled_jobs_bound
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.bounds import (
     arc_metric_bound,

@@ -6,5 +6,4 @@ can run.
 
 `pipeline` evaluates one placement under many partitions, in the arrays of `stage_costs`; `factory`
 builds such a pipeline. `critical_paths` and `layer_counts` bound its times without a simulation.
-`constraints/` turns the user's rules into limits on the stages.
 """

@@ -17,7 +17,7 @@ PROBLEM = Problem(
     from_table="planner.models.expert_placement.reporting.from_table:from_table",
     array_form="planner.models.expert_placement.array_form:ExpertMaps",
     formulations={
-        "linear": "planner.solvers.expert_placement.formulation.builder:LINEAR",
+        "linear": "planner.solvers.expert_placement.search.linear_model:LINEAR",
         "cp": "planner.solvers.expert_placement.formulation.builder:CP",
     },
     instances="instances/expert_placement",

@@ -35,6 +35,7 @@ from planner.models.expert_placement.proofs.peaks.layers import layer_bounds
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
+from planner.solvers.engines.outcome import Outcome
 from planner.solvers.expert_placement.formulation.copies import CopyEntries, Index, counts_of_plan
 from planner.solvers.expert_placement.formulation.decoding import chosen_parts, load_placement
 from planner.solvers.expert_placement.formulation.load_ilp import (
@@ -69,6 +70,9 @@ _GIVEN_COUNTS = PlanWarning(
         "another plan as `around`. The fields `pin` and `constraints` leave the counts free."
     ),
 )
+
+PartialSolver = Callable[..., Outcome]
+"""Solves a model without loads, given the instance, its `FewestMoves` and their arguments."""
 
 
 def _refuses_linear(instance: ExpertPlacement) -> str | None:
@@ -168,7 +172,12 @@ def _level_costs(view: View) -> tuple[float, float] | None:
     return (gpu_cost, node_cost) if np.allclose(view.distance, two_levels) else None
 
 
-def _linear(instance: ExpertPlacement, around: Placement | None = None) -> Formulation:
+def _linear(
+    instance: ExpertPlacement,
+    around: Placement | None = None,
+    *,
+    solve_partial: PartialSolver | None = None,
+) -> Formulation:
     view = instance.view
     if not instance.balances:
         return _affinity_formulation(view)
@@ -178,7 +187,7 @@ def _linear(instance: ExpertPlacement, around: Placement | None = None) -> Formu
     if not _is_complete(view, around):
         raise CapabilityError("`around` must fill every slot of this instance, with every expert")
     if _omits_loads(instance):
-        return _moves_formulation(instance, around)
+        return _moves_formulation(instance, around, solve_partial)
 
     replicas = sum_by_expert(around.by_gpu(view), view.experts).astype(np.int64)
     return replace(
@@ -232,11 +241,12 @@ def _load_formulation(
     return _formulation(view, library, program.model, copies, scale, placement, cost_rows, repair)
 
 
-def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulation:
+def _moves_formulation(
+    instance: ExpertPlacement, around: Placement, solve_partial: PartialSolver | None
+) -> Formulation:
     """Return the model without loads, whose `solve` moves few replicas of the plan `around`."""
     # That module loads PuLP, which a refusal does not need.
     from planner.solvers.expert_placement.formulation.fewest_moves import FewestMoves
-    from planner.solvers.expert_placement.search.load.within_rules.added_rows import solve_partial
 
     view = instance.view
     if evaluate(instance, around).violations:
@@ -260,7 +270,7 @@ def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulat
         decode=lambda values: _plan(view, moves.placement(values)),
         _fixed_choices=_warn_of_counts,
         _assignment=partial(counts_of_plan, view, moves.copies.created),
-        _solve_partial=partial(solve_partial, instance, moves),
+        _solve_partial=partial(solve_partial, instance, moves) if solve_partial else moves.solve,
         _is_too_large_to_search=True,
     )
 

@@ -26,8 +26,8 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.constraints.compilation import rules_of
 from planner.models.constraints.rule import Rule
+from planner.models.flow_splitting.costs.constraints.quantities import QUANTITIES
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.quantities import QUANTITIES
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.topologies.fabrics.arrays import ArcNetwork

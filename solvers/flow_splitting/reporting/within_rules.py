@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from planner.models.constraints.compilation import rules_of
+from planner.models.flow_splitting.costs.constraints.kinds import is_cap
+from planner.models.flow_splitting.costs.constraints.links import link_traffic
+from planner.models.flow_splitting.costs.constraints.quantities import QUANTITIES
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.kinds import is_cap
-from planner.models.flow_splitting.network.constraints.links import link_traffic
-from planner.models.flow_splitting.network.constraints.quantities import QUANTITIES
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs

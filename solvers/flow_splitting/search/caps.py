@@ -16,14 +16,14 @@ from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.base.evaluation import Reason
 from planner.models.constraints.compilation import rules_of
 from planner.models.constraints.rule import TOLERANCE
+from planner.models.flow_splitting.costs.constraints.cuts import RuledCut, ruled_cuts
+from planner.models.flow_splitting.costs.constraints.kinds import is_cap, is_headroom
+from planner.models.flow_splitting.costs.constraints.links import link_traffic
+from planner.models.flow_splitting.costs.constraints.quantities import QUANTITIES
+from planner.models.flow_splitting.costs.constraints.ruled_view import with_rates
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.cuts import RuledCut, ruled_cuts
-from planner.models.flow_splitting.network.constraints.kinds import is_cap, is_headroom
-from planner.models.flow_splitting.network.constraints.links import link_traffic
-from planner.models.flow_splitting.network.constraints.quantities import QUANTITIES
-from planner.models.flow_splitting.network.constraints.ruled_view import with_rates
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import AggregatedPlan

@@ -19,6 +19,12 @@ import numpy as np
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, SpentError
+from planner.models.heterogeneous_training.costs.constraints.quantities import (
+    GPUS,
+    LAYERS,
+    TENSOR,
+    plan_values,
+)
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -28,12 +34,6 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_buil
 )
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
-from planner.models.heterogeneous_training.search_space.constraints.quantities import (
-    GPUS,
-    LAYERS,
-    TENSOR,
-    plan_values,
-)
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.view import Configuration, View

@@ -14,13 +14,13 @@ from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.constraints.compilation import rules_of
 from planner.models.descriptions.attention_kernels import WIDEST_HEAD
-from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.reporting.tcp import assumed_tcp_nics, tcp_traffic
-from planner.models.heterogeneous_training.search_space.constraints.quantities import (
+from planner.models.heterogeneous_training.costs.constraints.quantities import (
     QUANTITIES,
     TENSOR,
 )
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.reporting.tcp import assumed_tcp_nics, tcp_traffic
 from planner.models.heterogeneous_training.search_space.placements import used_nodes
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.pacing import border_nodes, pacing_links

@@ -13,14 +13,14 @@ import numpy as np
 
 from planner.models.base.errors import StoppedError
 from planner.models.constraints.rule import Rule
+from planner.models.heterogeneous_training.costs.constraints.integer_rows import IntegerRows
+from planner.models.heterogeneous_training.costs.constraints.quantities import GPUS
+from planner.models.heterogeneous_training.costs.constraints.stage_limits import is_coupled
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.certificate import PeriodCertificate
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
-from planner.models.heterogeneous_training.search_space.constraints.integer_rows import IntegerRows
-from planner.models.heterogeneous_training.search_space.constraints.quantities import GPUS
-from planner.models.heterogeneous_training.search_space.constraints.stage_limits import is_coupled
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.solvers.conflict import Conflict, conflict_reason
 from planner.solvers.contract import Answer, Run

@@ -13,9 +13,9 @@ first:
 import math
 from dataclasses import replace
 
+from planner.models.flow_splitting.costs.constraints.cuts import ruled_cuts, ruled_job_bounds
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.cuts import ruled_cuts, ruled_job_bounds
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.proofs.bounds import arc_metric_bound
 from planner.models.flow_splitting.proofs.certificate import (

@@ -14,10 +14,10 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import StoppedError
+from planner.models.flow_splitting.costs.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation.changes import listed
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.plans.listing import FabricPlan

@@ -13,12 +13,12 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
+from planner.models.flow_splitting.costs.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.evaluate import next_hop_conflicts, paced_evaluation
 from planner.models.flow_splitting.evaluation.hashed import hashed_violations
 from planner.models.flow_splitting.evaluation.job_groups import JobGroup
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed

@@ -7,9 +7,9 @@ its replay may differ from theirs.
 from collections.abc import Sequence
 from dataclasses import replace
 
+from planner.models.flow_splitting.costs.constraints.cuts import ruled_jobs_bound
 from planner.models.flow_splitting.evaluation.job_groups import job_groups
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.cuts import ruled_jobs_bound
 from planner.models.flow_splitting.proofs.certificate import RuledCutProof, StepProof
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Progress, Run

@@ -16,9 +16,9 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import BoolArray
+from planner.models.flow_splitting.costs.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.evaluation.job_replay import replay_jobs
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.constraints.ruled_view import crosses_bars
 from planner.models.flow_splitting.plan import ExplicitPlan, uses_ecmp
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.solvers.contract import Answer, Run

@@ -9,10 +9,10 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
-from planner.models.heterogeneous_training.search_space.constraints.stage_limits import (
+from planner.models.heterogeneous_training.costs.constraints.stage_limits import (
     PipelineRules,
 )
+from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
 
 COARSE, FINE = 2, 24
 """Numbers of middle positions. More give a tighter but slower bound."""

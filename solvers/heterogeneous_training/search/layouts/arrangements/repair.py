@@ -3,8 +3,8 @@
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.heterogeneous_training.search_space.constraints.integer_rows import ROUNDING
-from planner.models.heterogeneous_training.search_space.constraints.stage_limits import StageLimits
+from planner.models.heterogeneous_training.costs.constraints.integer_rows import ROUNDING
+from planner.models.heterogeneous_training.costs.constraints.stage_limits import StageLimits
 from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import (
     Allocation,
     Arrangement,

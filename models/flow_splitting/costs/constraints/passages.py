@@ -9,7 +9,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.plan_quantity import Cells, Column
 from planner.models.base.quantities import SIZE
-from planner.models.flow_splitting.network.constraints.switches import Switches
+from planner.models.flow_splitting.costs.constraints.switches import Switches
 from planner.models.flow_splitting.network.fabric_names import FabricNames
 from planner.models.flow_splitting.network.routes import CORE_DOWN, CORE_UP, LEAF_UP, Routes
 from planner.models.flow_splitting.plan import pinned_part, uses_ecmp

@@ -15,8 +15,8 @@ from planner.models.base.evaluation import Evaluation
 from planner.models.base.plan_quantity import Cells, Column, PlanQuantity
 from planner.models.base.quantities import PERCENT, SIZE
 from planner.models.constraints.compilation import MAX_TERMS
-from planner.models.flow_splitting.network.constraints.kinds import on_fabric
-from planner.models.flow_splitting.network.constraints.links import link_cells, link_traffic
+from planner.models.flow_splitting.costs.constraints.kinds import on_fabric
+from planner.models.flow_splitting.costs.constraints.links import link_cells, link_traffic
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan, FlowPlan, GraphPlan
 from planner.models.flow_splitting.plans.graph_plans import arc_loads, arc_shares

@@ -7,8 +7,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.plan_quantity import Cells, Column
 from planner.models.base.quantities import Dimension
+from planner.models.flow_splitting.costs.constraints.switches import Switches
 from planner.models.flow_splitting.costs.nic_time import nic_time
-from planner.models.flow_splitting.network.constraints.switches import Switches
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import AggregatedPlan, RulePlan, uses_ecmp

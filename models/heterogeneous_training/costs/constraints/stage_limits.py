@@ -14,14 +14,11 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.constraints.compilation import rules_of
 from planner.models.constraints.fields import constraints_of
 from planner.models.constraints.rule import Rule
-from planner.models.heterogeneous_training.costs.places import Place
-from planner.models.heterogeneous_training.input.fields import Fields
-from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-from planner.models.heterogeneous_training.search_space.constraints.integer_rows import (
+from planner.models.heterogeneous_training.costs.constraints.integer_rows import (
     IntegerRows,
     integer_rows,
 )
-from planner.models.heterogeneous_training.search_space.constraints.quantities import (
+from planner.models.heterogeneous_training.costs.constraints.quantities import (
     GPUS,
     LAYERS,
     QUANTITIES,
@@ -31,6 +28,9 @@ from planner.models.heterogeneous_training.search_space.constraints.quantities i
     plan_values,
     with_stages,
 )
+from planner.models.heterogeneous_training.costs.places import Place
+from planner.models.heterogeneous_training.input.fields import Fields
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 
 def is_coupled(rule: Rule) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from planner.models.base.readable import counted
 from planner.models.constraints.rule import Rule
-from planner.models.flow_splitting.network.constraints.kinds import is_cap, is_headroom
+from planner.models.flow_splitting.costs.constraints.kinds import is_cap, is_headroom
 from planner.models.flow_splitting.view import View
 
 

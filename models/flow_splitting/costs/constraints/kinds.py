@@ -4,7 +4,6 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -15,27 +14,25 @@ from planner.models.base.plan_quantity import PlanQuantity
 from planner.models.base.quantities import PERCENT, SIZE
 from planner.models.constraints.fields import Constraint
 from planner.models.constraints.rule import Rule
-from planner.models.flow_splitting.network.constraints import passages
-from planner.models.flow_splitting.network.constraints.links import (
+from planner.models.flow_splitting.costs.constraints import passages
+from planner.models.flow_splitting.costs.constraints.links import (
     link_cells,
     link_traffic,
     link_utilisation,
 )
-from planner.models.flow_splitting.network.constraints.passages import Passages
-from planner.models.flow_splitting.network.constraints.ruled_view import (
+from planner.models.flow_splitting.costs.constraints.passages import Passages
+from planner.models.flow_splitting.costs.constraints.ruled_view import (
     Avoidance,
     with_bars,
     with_rates,
 )
+from planner.models.flow_splitting.costs.constraints.subject import RuledInstance
 from planner.models.flow_splitting.network.traffic import LISTABLE
 from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-
-if TYPE_CHECKING:
-    from planner.models.flow_splitting.instance import FlowSplitting
 
 MAX_PASSAGES = 10_000_000
 """The most classes of flows times switches of one constraint."""
@@ -65,7 +62,7 @@ def _columns(constraint: Constraint) -> frozenset[str]:
 
 
 def on_fabric(
-    quantity: PlanQuantity, instance: "FlowSplitting", constraint: Constraint
+    quantity: PlanQuantity, instance: RuledInstance, constraint: Constraint
 ) -> PlanQuantity:
     """Return the form of `utilisation` or `traffic` that a constraint takes on a fabric."""
     if not isinstance(instance.topology, LeafSpine):
@@ -97,7 +94,7 @@ def on_fabric(
     return replace(quantity, cells=lambda _: cells, values=values)
 
 
-def _values(instance: "FlowSplitting", constraint: Constraint, plan: FabricPlan) -> FloatArray:
+def _values(instance: RuledInstance, constraint: Constraint, plan: FabricPlan) -> FloatArray:
     """Return the entries of a constraint's quantity, for a plan that delivers its flows."""
     view, switches = instance.view, instance.switches
     if is_headroom(constraint):
@@ -115,7 +112,7 @@ def _values(instance: "FlowSplitting", constraint: Constraint, plan: FabricPlan)
     return link_traffic(view, plan)[switches.working]
 
 
-def _passages(instance: "FlowSplitting", constraint: Constraint) -> Passages:
+def _passages(instance: RuledInstance, constraint: Constraint) -> Passages:
     columns = _columns(constraint)
     if columns not in instance.passages:
         assert isinstance(instance.topology, LeafSpine)
@@ -126,7 +123,7 @@ def _passages(instance: "FlowSplitting", constraint: Constraint) -> Passages:
     return instance.passages[columns]
 
 
-def _refuses_form(instance: "FlowSplitting", constraint: Constraint) -> Refusal | None:
+def _refuses_form(instance: RuledInstance, constraint: Constraint) -> Refusal | None:
     """Refuse a constraint whatever its labels and its limit are."""
     assert isinstance(instance.topology, LeafSpine)
     if not instance.topology.spine_names():
@@ -158,7 +155,7 @@ def _refuses_avoidance(view: View) -> Refusal | None:
     return None
 
 
-def _refuses_limit(instance: "FlowSplitting", rule: Rule) -> Refusal | None:
+def _refuses_limit(instance: RuledInstance, rule: Rule) -> Refusal | None:
     """Refuse the limits that neither pacing, barring nor capping can meet."""
     if is_headroom(rule.constraint):
         if rule.upper >= LEAST_UTILISATION:
@@ -182,7 +179,7 @@ def _refuses_limit(instance: "FlowSplitting", rule: Rule) -> Refusal | None:
     return None
 
 
-def ruled_view(instance: "FlowSplitting", rules: Sequence[Rule]) -> View:
+def ruled_view(instance: RuledInstance, rules: Sequence[Rule]) -> View:
     """Return the view of a fabric with its rules."""
     switches = instance.switches
     rate = switches.routes.rate
