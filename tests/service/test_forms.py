@@ -21,8 +21,8 @@ TWO_TYPES = {"Second GPU type": "A100-80G"}
 SPINES = {"Spines": ["4", "8"]}
 TWO_JOBS = {"Second job": "All-to-all"}
 TWO_SIZES = {"GPU count": ["8", "16"]}
-TWINS = ("llama-13b", "lumi", "aws_p5", "azure_nd_h100_v5")
-"""They have the figures of an example's model or cluster."""
+TWINS = ("llama-13b", "lumi", "aws_p5", "azure_nd_h100_v5", "BF16")
+"""They have the figures of an example's model, cluster or published weights."""
 REQUEST_LENGTH = {"Request length": "128"}
 PREREQUISITES = {
     "Deadline": {"Training tokens": "1B"},
@@ -442,3 +442,10 @@ def test_one_price_cannot_choose_between_link_rates():
     prices = {"Goal": "Lowest price", "Price per switch": "9", "Price per cable": "1"}
     with pytest.raises(InputError, match="prices would ignore"):
         request(FLOWS, prices | {"Leaf-spine link rate": ["400 Gbit/s", "800 Gbit/s"]})
+
+
+def test_bf16_differs_from_the_published_weights_of_an_fp8_model():
+    values = {"Model": "deepseek-v3", "Nodes": "4"}
+    published = asked(EXPERTS, values)["model"]
+    assert published["bytes_per_weight"] == 1
+    assert asked(EXPERTS, values | {"Weights": "BF16"})["model"] != published

@@ -172,12 +172,12 @@ def _level_costs(view: View) -> tuple[float, float] | None:
     return (gpu_cost, node_cost) if np.allclose(view.distance, two_levels) else None
 
 
-def _linear(
+def linear_formulation(
     instance: ExpertPlacement,
     around: Placement | None = None,
-    *,
     solve_partial: PartialSolver | None = None,
 ) -> Formulation:
+    """Return the model in PuLP; `solve_partial` solves the largest, which has no loads."""
     view = instance.view
     if not instance.balances:
         return _affinity_formulation(view)
@@ -395,7 +395,7 @@ def _unmoved_weights(view: View, plan: Placement) -> dict[Index, int]:
 
 # With `takes_plan="start"`, a plan that the user passes becomes the solver's warm start.
 LINEAR = Builder(
-    build=_linear,
+    build=linear_formulation,
     refuses=_refuses_linear,
     needs_plan=_keeps_counts,
     takes_plan="start",

@@ -1,11 +1,13 @@
 """The PuLP model of `pl.formulate`, whose largest form is solved by the search for constraints."""
 
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
+from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.plan import Placement
 from planner.solvers.engines.outcome import Outcome
 from planner.solvers.expert_placement.formulation import builder
+from planner.solvers.formulation import Formulation
 
 
 def _solve_partial(*arguments: Any) -> Outcome:
@@ -15,4 +17,8 @@ def _solve_partial(*arguments: Any) -> Outcome:
     return solve_partial(*arguments)
 
 
-LINEAR = replace(builder.LINEAR, build=partial(builder.LINEAR.build, solve_partial=_solve_partial))
+def _build(instance: ExpertPlacement, around: Placement | None = None) -> Formulation:
+    return builder.linear_formulation(instance, around, _solve_partial)
+
+
+LINEAR = replace(builder.LINEAR, build=_build)

@@ -6,7 +6,6 @@ The cells and values here are those of a graph. `kinds` chooses those of a fabri
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -17,14 +16,12 @@ from planner.models.base.quantities import PERCENT, SIZE
 from planner.models.constraints.compilation import MAX_TERMS
 from planner.models.flow_splitting.costs.constraints.kinds import on_fabric
 from planner.models.flow_splitting.costs.constraints.links import link_cells, link_traffic
+from planner.models.flow_splitting.costs.constraints.subject import RuledInstance
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan, FlowPlan, GraphPlan
 from planner.models.flow_splitting.plans.graph_plans import arc_loads, arc_shares
 from planner.models.topologies.fabrics.arrays import ArcNetwork, compile_network
 from planner.models.topologies.fabrics.graph import Graph
-
-if TYPE_CHECKING:  # The view of an instance depends on its rules.
-    from planner.models.flow_splitting.instance import FlowSplitting
 
 _LINK_COLUMNS = {
     "from": "the node that a directed link leaves",
@@ -40,7 +37,7 @@ def crossing_names(flows: Flows) -> list[str]:
     ]
 
 
-def _network(instance: FlowSplitting) -> ArcNetwork:
+def _network(instance: RuledInstance) -> ArcNetwork:
     assert instance.view.network is not None
     return instance.view.network
 
@@ -54,7 +51,7 @@ def _arc_names(network: ArcNetwork, nodes: Sequence[str]) -> list[str]:
     return names
 
 
-def _link_columns(instance: FlowSplitting, arc: IntArray) -> dict[str, Column]:
+def _link_columns(instance: RuledInstance, arc: IntArray) -> dict[str, Column]:
     """Return the columns of cells that lie on the given arcs."""
     network = _network(instance)
     topology = instance.topology
@@ -73,12 +70,12 @@ def _link_columns(instance: FlowSplitting, arc: IntArray) -> dict[str, Column]:
     }
 
 
-def _arc_cells(instance: FlowSplitting) -> Cells:
+def _arc_cells(instance: RuledInstance) -> Cells:
     arc = np.arange(len(_network(instance).rate))
     return Cells(_link_columns(instance, arc), entry=arc, dimension=PERCENT)
 
 
-def _share_cells(instance: FlowSplitting) -> Cells:
+def _share_cells(instance: RuledInstance) -> Cells:
     """Return a cell for each crossing flow and arc; the arcs of one flow are consecutive."""
     flows = instance.view.steps[0].flows
     arcs = len(_network(instance).rate)
@@ -97,7 +94,7 @@ def _share_cells(instance: FlowSplitting) -> Cells:
 
 
 def _utilisation(
-    instance: FlowSplitting, plan: FlowPlan, evaluation: Evaluation
+    instance: RuledInstance, plan: FlowPlan, evaluation: Evaluation
 ) -> FloatArray | None:
     if not isinstance(plan, GraphPlan) or evaluation.violations:  # Its indices may be wrong.
         return None
@@ -105,13 +102,13 @@ def _utilisation(
     return arc_loads(network, plan) / network.rate
 
 
-def _shares(instance: FlowSplitting, plan: FlowPlan, evaluation: Evaluation) -> FloatArray | None:
+def _shares(instance: RuledInstance, plan: FlowPlan, evaluation: Evaluation) -> FloatArray | None:
     if not isinstance(plan, ExplicitPathsPlan) or evaluation.violations:
         return None
     return arc_shares(instance.view.steps[0].flows, _network(instance), plan).ravel()
 
 
-def _refuses(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
+def _refuses(instance: RuledInstance, _: bool) -> tuple[str, str] | None:
     view = instance.free_view
     if view.hosts is not None:
         fix = "Fix a flow's path with `pin`, or leave a link unused with `failed_links`."
@@ -124,13 +121,13 @@ def _refuses(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
     return None
 
 
-def _refuses_traffic(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
+def _refuses_traffic(instance: RuledInstance, _: bool) -> tuple[str, str] | None:
     if not isinstance(instance.topology, Graph):
         return None
     return _refuses(instance, _) or ("a graph has no `traffic`", "Limit `utilisation` or `share`.")
 
 
-def _refuses_utilisation(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
+def _refuses_utilisation(instance: RuledInstance, _: bool) -> tuple[str, str] | None:
     if not isinstance(instance.topology, Graph):
         return None
     if refusal := _refuses(instance, _):
@@ -140,7 +137,7 @@ def _refuses_utilisation(instance: FlowSplitting, _: bool) -> tuple[str, str] | 
     return None
 
 
-def _refuses_shares(instance: FlowSplitting, _: bool) -> tuple[str, str] | None:
+def _refuses_shares(instance: RuledInstance, _: bool) -> tuple[str, str] | None:
     if not isinstance(instance.topology, Graph):
         return "a fabric has no `share`", "Keep flows off a switch with `sum: traffic, at_most: 0`."
     if refusal := _refuses(instance, _):
