@@ -123,8 +123,7 @@ def fitted(
     if run_method is None:  # A plan that was rescued from a lost worker may be a fitted one.
         relaxed = replace(relaxed, answer=replace(relaxed.answer, baselines={}))
 
-    # A search that was stopped to leave time continues under the constraints.
-    has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
+    has_left_time = _has_left_time(relaxed, request)
     needs_fitting = problem_of(instance).solver.needs_fitting
     is_partly_met = needs_fitting is not None and needs_fitting(instance, relaxed.answer.plan)
     if not evaluation.violations and not has_left_time and not is_partly_met:
@@ -161,13 +160,18 @@ def searched_again(
         incumbent = _without_plan(relaxed, evaluation.violations if evaluation else ())
     else:
         free_value = relaxed.answer.baselines.get(RELAXED)
-        has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
+        has_left_time = _has_left_time(relaxed, request)
         if matches(evaluation.objective.value, free_value, COMBINATORIAL) and not has_left_time:
             return relaxed
 
     if relaxed.stopped_by in ("interrupt", "memory"):
         return incumbent
     return _merged(instance, incumbent, search(instance, request), request.tolerance)
+
+
+def _has_left_time(relaxed: Stage, request: Request) -> bool:
+    """Return whether a search was stopped in order to continue under the constraints."""
+    return relaxed.stopped_by == "time" and request.budget.time_limit is not None
 
 
 def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:

@@ -102,9 +102,9 @@ def _built_in_blocks(view: View, layer: int, most_copies: int) -> Iterator[_Bloc
         yield _Block(sparse.hstack([no_copies, groups_of_node], format="csr"), share, share)
 
         copies_on_node = sums_by(view.node_of_gpu[gpu] * view.experts + expert)
-        room = np.full((view.experts // groups, 1), most_copies * view.gpus // view.nodes)
-        room_on_node = sparse.kron(sparse.eye_array(view.nodes * groups), room)
-        yield _Block(sparse.hstack([copies_on_node, -room_on_node], format="csr"), -math.inf, 0)
+        capacity = np.full((view.experts // groups, 1), most_copies * view.gpus // view.nodes)
+        node_capacity = sparse.kron(sparse.eye_array(view.nodes * groups), capacity)
+        yield _Block(sparse.hstack([copies_on_node, -node_capacity], format="csr"), -math.inf, 0)
 
     gpu_limit = view.fields.limits.moves_per_gpu
     if gpu_limit is not None:  # Replicas are then on distinct GPUs, so each is one move.

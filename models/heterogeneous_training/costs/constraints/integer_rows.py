@@ -63,7 +63,8 @@ def _tightened(rows: IntegerRows) -> IntegerRows | None:
             return None
 
         furthest = best + np.trunc(slack[row] / factor)
-        low, high = rows.low.copy(), rows.high.copy()
+        low = rows.low.copy()
+        high = rows.high.copy()
         np.minimum.at(high, entry[is_positive], furthest[is_positive])
         np.maximum.at(low, entry[~is_positive], furthest[~is_positive])
         if (low > high).any():

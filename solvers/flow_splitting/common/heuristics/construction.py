@@ -72,7 +72,9 @@ def _colour_within(routes: Routes, pieces: IntArray, is_barred: BoolArray) -> Ro
 
     lane_tiers, spine_tiers, core_tiers = _tiers_by_choice(routes)
     open_spines, open_core_links = _open_choices(routes, is_barred)
-    lanes, spines, core_links = routes.fabric.lanes, len(open_spines), len(open_core_links)
+    lanes = routes.fabric.lanes
+    spines = len(open_spines)
+    core_links = len(open_core_links)
 
     # Subflows are in the same group while all their decisions agree, and each decision is balanced
     # within every group. Each decision appends a digit: half 1 and then spine 2 of 3 is spine 5.

@@ -1,7 +1,7 @@
 """Proves that no placement of a layer meets the rules, and finds the rules in conflict.
 
 An *elastic* LP minimises the total violation of the rules' rows. If that is positive, its dual
-variables are a Farkas certificate. Otherwise only the solver of the ILP vouches for the conflict.
+variables are a Farkas certificate. Otherwise the conflict is only solver-reported, by the ILP.
 """
 
 from collections.abc import Callable, Sequence
