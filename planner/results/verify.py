@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from planner.catalog import get
-from planner.models.base.errors import AuditError, Finding, InputError
+from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import PlanWarning, Violation
 from planner.models.base.performance import Figure
 from planner.results import run_warnings
@@ -229,18 +229,15 @@ def _broken_seal() -> Violation:
 
 
 def _as_violations(error: InputError, part: str) -> list[Violation]:
-    """Convert the validation errors in one part of a result to violations."""
+    """Convert the validation errors in one part of a result to violations.
+
+    Their fixes are left out, since they tell an author how to edit a file, and a result is sealed.
+    """
     return [
         Violation(
             code=finding.code,
             constraint=f"{part}.{finding.path}" if finding.path else part,
-            where=_described(finding),
+            where=finding.message,
         )
         for finding in error.findings
     ]
-
-
-def _described(finding: Finding) -> str:
-    if finding.code == "sidecar-missing":  # Its fix is meant for the author of an instance.
-        return finding.message
-    return f"{finding.message}. {finding.fix}"

@@ -20,6 +20,7 @@ from planner.loading.documents.document import Document, from_data
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.tree import at
 from planner.loading.load import build_instance
+from planner.loading.migration import current_method
 from planner.loading.validation.records import validate_record
 from planner.models.base.docstrings import field_descriptions
 from planner.models.base.errors import InputError, refuse
@@ -106,8 +107,11 @@ def load(body: InstanceBody, document: Document | None = None) -> tuple[Instance
 
 
 def batch_of(body: SolveBody, settings: Settings, identity: str) -> Batch:
-    """Return a solve as a batch of one task; raises `InputError` and `CapabilityError`."""
+    """Return a queued solve as a batch of one task; raises `InputError` and `CapabilityError`."""
     instance, base = load(body)
+
+    # An earlier release may have queued it, with a method that was removed since.
+    body = body.model_copy(update={"method": current_method(instance.problem, body.method)})
     return batch_of_instance(instance, base, body, settings, identity)
 
 

@@ -1,6 +1,11 @@
-"""Studies and queued jobs that name a removed method still open, and run its successor."""
+"""Studies and queued jobs that name a removed method still open, and run its successor.
+
+Every other caller gets an error that names the successor.
+"""
 
 import shutil
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -40,6 +45,12 @@ def test_a_study_runs_the_successor_of_a_removed_method(problem, removed, succes
     expected = pl.solve(instance, successor)
     assert (case.result().method, case.result().value) == (expected.method, expected.value)
 
+    with pytest.raises(pl.InputError) as caught:
+        pl.solve(instance, removed)
+    (finding,) = caught.value.findings
+    assert finding.code == "method-unknown"
+    assert f"write `{successor}` instead" in finding.fix
+
 
 def test_a_name_is_replaced_only_in_its_own_problem():
     assert migration.current_method("expert_placement", "local_search") == "local_search"
@@ -58,7 +69,19 @@ def test_a_store_of_removed_methods_is_reused(tmp_path):
 def test_a_queued_job_of_a_removed_method_finishes(tmp_path):
     study = yaml.safe_load((STORES / "study.yaml").read_text(encoding="utf-8"))
     with served(tmp_path, workers=0) as client:
-        job = client.start(instance=study["instance"], method="mix")
+        refusal = client.post("/v1/solves", json={"instance": study["instance"], "method": "mix"})
+        job = client.start(instance=study["instance"], method="unfolding")
+    assert refusal.status_code == 422
+    assert "write `unfolding` instead" in refusal.text
+
+    # Only an earlier release accepts the name, so write it into the stored request.
+    (store,) = tmp_path.glob("*.db")
+    with closing(sqlite3.connect(store)) as database, database:
+        renamed = database.execute(
+            "UPDATE requests SET request = replace(request, 'unfolding', 'mix')"
+            " WHERE request LIKE '%unfolding%'"
+        )
+        assert renamed.rowcount == 1
 
     with served(tmp_path) as client:
         list(client.events(job))

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from planner.api.request import AUTO, choose_method, find_method
 from planner.api.schemes import scheme_of
 from planner.catalog.problem import Problem
+from planner.loading.migration import current_method
 from planner.loading.words import suggest
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.instance import Instance
@@ -36,7 +37,7 @@ def read_methods(
     settings = MethodSettings(options={}, seeds={})
     accepted_by_any: set[str] = set()
     for index, name in enumerate(fields.methods):
-        method_name = scheme_of(problem, name).method
+        method_name = scheme_of(problem, current_method(problem.name, name)).method
         try:
             accepted = _accepted_options(problem, method_name)
         except InputError as error:

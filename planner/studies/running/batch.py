@@ -13,10 +13,13 @@ from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from planner.api.anytime import CUTOFF
-from planner.api.request import AUTO
+from planner.api.request import AUTO, Request
 from planner.api.running import Finished
+from planner.api.schemes import with_scheme
 from planner.loading.changes.overrides import Override
-from planner.solvers.contract import Budget
+from planner.loading.migration import current_method
+from planner.models.base.instance import Instance
+from planner.solvers.contract import Budget, Listener
 from planner.studies.definition.cases import Base, Case
 from planner.studies.storage.rows import Outcome, Row
 
@@ -124,6 +127,17 @@ class Batch:
         """
         limit = self.budget.time_limit or 0.0
         return min(limit, CUTOFF) if self.budget.is_safeguard else limit
+
+    def load(self, task: Task, progress: Listener | None = None) -> tuple[Instance, str, Request]:
+        """Return the instance, method and request of a task, with its scheme applied.
+
+        A study may name a removed method, whose successor then runs.
+        """
+        instance = self.bases[task.base].changed(task.changes)
+        request = Request(
+            budget=self.search_budget, seed=task.seed, options=self.options, progress=progress
+        )
+        return with_scheme(instance, current_method(self.problem, task.method), request)
 
     def row_without_result(self, outcome: Outcome, message: str | None = None, **more: Any) -> Row:
         """Return the row of the first task, without a result."""

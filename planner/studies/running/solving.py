@@ -21,7 +21,6 @@ from typing import Any
 
 from planner.api.request import Request, choose_method, prepared, variants
 from planner.api.running import Finished, run_method
-from planner.api.schemes import with_scheme
 from planner.api.solve import solve_loaded
 from planner.api.sources import best_suited
 from planner.catalog import get
@@ -75,12 +74,7 @@ def _find_result(
     if stored is not None and verify(stored):
         return stored, "rechecked"
 
-    # Load the instance. The task's method may be a *scheme*: a name for a method with preset
-    # options or changes to the instance, which `with_scheme` applies.
-    request = Request(
-        budget=batch.search_budget, seed=task.seed, options=batch.options, progress=run.listener
-    )
-    unprepared, method_name, request = with_scheme(base.changed(task.changes), task.method, request)
+    unprepared, method_name, request = batch.load(task, run.listener)
     # A problem may allow several kinds of plan, each of which is searched on its own instance.
     first_kind, *other_kinds = _instances_by_plan_kind(unprepared, task, batch.budget.time_limit)
     instance = prepared(first_kind, batch.budget.time_limit)

@@ -9,8 +9,6 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 
-from planner.api.request import Request
-from planner.api.schemes import with_scheme
 from planner.models.base.errors import BackendError, CapabilityError, InputError, PlannerError
 from planner.solvers.contract import Run
 from planner.solvers.failover import Failover
@@ -76,7 +74,6 @@ def _evaluate_deployed_plan(
     if task.deployed not in failovers:
         failovers[task.deployed] = failover_of(unpack(task.deployed, base.read))
 
-    request = Request(budget=batch.search_budget, seed=task.seed, options=batch.options)
-    failed_instance, _, _ = with_scheme(base.changed(task.changes), task.method, request)
+    failed_instance, _, _ = batch.load(task)
     running = evaluate_failover(failovers[task.deployed], failed_instance)
     return batch.row_without_result("answered", running=running)
