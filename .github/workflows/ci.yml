@@ -24,6 +24,8 @@ jobs:
       matrix:
         python: ["3.13", "3.14"]
     env:
+      # Otherwise uv would follow .python-version in every leg.
+      UV_PYTHON: ${{ matrix.python }}
       # Point this repository variable at CPU builds of PyTorch, to save several GB of CUDA.
       PIP_FIND_LINKS: ${{ vars.PIP_FIND_LINKS }}
     steps:

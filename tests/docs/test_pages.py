@@ -82,12 +82,13 @@ def test_the_readme_shows_the_instance_that_it_solves_without_a_warning():
     assert pl.solve(shown + rule).value > result.value
 
 
-def test_ci_runs_the_readmes_two_commands_of_which_only_the_second_is_editable():
-    """Type checkers cannot follow an editable installation of the three folders."""
+def test_ci_runs_the_readmes_two_commands_which_leave_the_choice_of_python_to_uv():
+    """`python3` may be a version for which the solvers have no builds."""
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     install, test = re.findall(r"(?m)^python3 -m venv .*", readme)
-    assert " -e " not in install
-    assert " -e " in test
+    for command in (install, test):
+        assert "pip install -q uv && .uv/bin/uv run " in command
+
     script = (ROOT / ".ci/run").read_text(encoding="utf-8")
     assert f"{install} || exit\n{test} || exit" in script
 
