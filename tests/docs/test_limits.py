@@ -28,7 +28,7 @@ def percent(share):
 
 
 PHRASES = {
-    "guides/planning_training.md": [
+    "reference/training_files.md": [
         f"at most {percent(lighter_jobs.MEMORY_SHARE)} of a GPU",
         f"at least {percent(lighter_jobs.LEAST_SPEEDUP - 1)} faster",
     ],
