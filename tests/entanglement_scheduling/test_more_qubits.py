@@ -8,6 +8,8 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.entanglement_scheduling.costs.menus import serves_alone
+from planner.models.entanglement_scheduling.protocols.fitted import options
+from planner.models.entanglement_scheduling.protocols.fitted.distillation import QubitCap
 from planner.models.entanglement_scheduling.protocols.fitted.options import Route, survey
 
 BOTH = ["bbpssw", "dejmps"]
@@ -88,3 +90,42 @@ def test_one_more_qubit_keeps_a_demand_servable(seed):
     for node, count in enumerate(storage):
         assert is_servable(data, f"topology.nodes[{node}].communication_qubits=2")
         assert is_servable(data, f"topology.nodes[{node}].storage_qubits={count + 1}")
+
+
+@repeated(
+    ("cap", "communication", "storage", "fidelity", "schemes", "swap_error", "slot"),
+    [
+        (QubitCap(counts_qubits=True), 3, 0, 0.93, ["dejmps"], 0, "100 us"),
+        (QubitCap(storage=1), 3, 3, 0.95, ["bbpssw"], 0.01, "100 us"),
+        (QubitCap(storage=0), 6, 1, 0.96, ["dejmps"], 0.01, "100 us"),
+        (QubitCap(storage=2), 3, 3, 0.94, ["bbpssw"], 0, "100 us"),
+        (QubitCap(storage=3), 8, 6, 0.93, ["dejmps"], 0, "100 us"),
+        (QubitCap(communication=1), 2, 6, 0.92, ["bbpssw"], 0, "100 us"),
+        (QubitCap(communication=2), 4, 8, 0.93, ["bbpssw"], 0, "100 us"),
+        (QubitCap(communication=3), 8, 6, 0.96, ["dejmps"], 0.01, "10 ms"),
+        (QubitCap(communication=4), 8, 3, 0.94, ["dejmps"], 0, "100 us"),
+        (QubitCap(communication=5), 8, 3, 0.95, BOTH, 0, "100 us"),
+        (QubitCap(communication=6), 12, 3, 0.96, BOTH, 0.01, "100 us"),
+    ],
+    quick=0,
+    in_ci=2,
+)
+def test_each_cap_raises_the_highest_rate_of_some_chain(
+    cap, communication, storage, fidelity, schemes, swap_error, slot, monkeypatch
+):
+    data = line([storage] * 3, 1, fidelity, schemes, swap_error) | {"limits": {"periods": [1000]}}
+    data["hardware"] |= {"slot": slot, "link_success": "fitted"}
+    data["protocols"]["widened"] = True
+    view = pl.load(data, overrides={"topology.nodes[*].communication_qubits": communication}).view
+
+    # Every route counts as tight, so that all caps apply.
+    monkeypatch.setattr(options, "TIGHT_SHARE", 0)
+    monkeypatch.setattr(Route, "for_rate", lambda route, _: route)
+    route = next(options._routes(view.network, view.demands[0], view.instance.protocols))
+
+    def highest_rate(caps):
+        sample = route._replace(caps=caps).survey()
+        return (sample.lanes * sample.success / sample.length).max(initial=0)
+
+    other_caps = tuple(other for other in route.caps if other != cap)
+    assert highest_rate(other_caps) < highest_rate(route.caps)
