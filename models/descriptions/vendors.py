@@ -7,6 +7,7 @@ from enum import IntEnum
 from planner.models.descriptions.names import normalised
 
 _AMD = re.compile(r"\bMI\d{3}", re.IGNORECASE)
+_CDNA2 = re.compile(r"\bMI2\d\d", re.IGNORECASE)
 _NVIDIA = re.compile(r"\b(NVIDIA|RTX|T4|L4|(G?[BH]|[ALV])\d{2,3}(?!\d))", re.IGNORECASE)
 
 
@@ -45,6 +46,11 @@ def generation_of(name: str) -> Generation | None:
 def is_amd(name: str) -> bool:
     """Return whether the name of a GPU is that of an AMD Instinct."""
     return _AMD.search(name) is not None
+
+
+def is_cdna2(name: str) -> bool:
+    """Return whether a GPU is of AMD's series MI200, which has no FP8."""
+    return _CDNA2.search(name) is not None
 
 
 def is_hopper_or_blackwell(name: str) -> bool:

@@ -11,6 +11,7 @@ from serving import served
 import planner as pl
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.costs.memory_fix import memory_fix
+from planner.models.expert_placement.costs.sglang_kernels import missing_kernels
 from planner.models.expert_placement.input.engine_support import CHECKPOINTS, FAMILIES
 from planner.models.expert_placement.input.model_sizes import named_family
 from planner.results.instance import question_rows
@@ -48,6 +49,9 @@ def question(model="gpt-oss-20b", cluster="dgx_h100", **fields):
         ({"base": "deepseek-v3"}, {"schema_version": 1}, 2),
         ("deepseek-v3", {"cluster": "dgx_a100"}, 2),
         ("kimi-k2.5", {"cluster": "dgx_a100"}, 0.5625),
+        ("deepseek-v3", {"cluster": "frontier"}, 2),
+        ("gpt-oss-120b", {"cluster": "lumi"}, 2),
+        ("kimi-k2.5", {"cluster": "frontier"}, 0.5625),
         ("deepseek-v3", {"job": {"parameter_bytes": 2}}, 2),
         ({"name": "deepseek-v3", "bytes_per_weight": 2}, {}, 2),
         ({"base": "deepseek-v3", "bytes_per_weight": 2}, {}, 2),
@@ -77,6 +81,16 @@ def test_gpus_without_the_format_are_named_as_the_cause_and_not_advised_it():
     assert "weights of 16 bits, as these GPUs cannot run the published FP8" in assumed
     assert "bytes_per_weight" not in memory_fix(instance.view)
     assert pl.replace(instance, "cluster.base", "dgx_h100").model.bytes_per_weight == 1
+
+
+@pytest.mark.parametrize(("gpu", "has_fp8"), [("MI250X-GCD", False), ("MI300X", True)])
+def test_amd_gpus_have_fp8_from_mi300_on(gpu, has_fp8):
+    cluster = {"cluster": f"{gpu}:64"}
+    by_name = pl.load(question("deepseek-v3") | cluster)
+    assert by_name.model.bytes_per_weight == (1 if has_fp8 else 2)
+
+    by_repository = pl.load(question("deepseek-ai/DeepSeek-V3") | cluster)
+    assert (missing_kernels(by_repository.view) is None) == has_fp8
 
 
 def test_every_quantised_model_has_its_checkpoint():

@@ -82,6 +82,8 @@ class Family:
             return True
         if generation == "ampere":  # It lacks FP8, but Marlin widens 4 bits for the product.
             return self.precision in ("INT4", "MXFP4")
+        if generation == "cdna2":  # It lacks FP8 too, and SGLang has MXFP4 only for later AMD GPUs.
+            return self.precision == "INT4"
         return generation not in ("volta", "turing")
 
 

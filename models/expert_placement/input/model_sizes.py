@@ -107,11 +107,10 @@ def precision_fields(name: object, given: Mapping[str, Any]) -> dict[str, Any]:
             raise field_error("moe-model-unknown", message, "Set `model.bytes_per_weight`.")
         return {"weight_format": weight_format}
 
+    # A stated width keeps a derived model from getting the published 4 bits.
     published = named_family(name) or UNKNOWN
     if weight_format is None and published.bytes_per_weight < 1 and _is_derived(str(name)):
-        return {
-            "bytes_per_weight": WEIGHT_BYTES["BF16"]
-        }  # So it does not get the published 4 bits.
+        return {"bytes_per_weight": WEIGHT_BYTES["BF16"]}
 
     width = SCALED_WEIGHT_BYTES.get(str(weight_format))
     if width is None:
