@@ -50,8 +50,9 @@ def sdpa_bytes(setting: Setting, widths: Widths) -> Values:
 
 def window_bytes(setting: Setting, widths: Widths) -> Values:
     """Return the same for SDPA in place of FlashAttention, if no sample is padded or packed."""
-    attention = widths.attention
-    if attention is None or not attention.window or not setting.layout.recipe.flash_attention:
+    attention, recipe = widths.attention, setting.layout.recipe
+    runs_flash_in_sdpa = recipe.flash_attention and recipe.efficient_attention
+    if attention is None or not attention.window or not runs_flash_in_sdpa:
         return 0.0
     return only_if(setting.sequence >= attention.window, _masked_bytes(setting, attention))
 

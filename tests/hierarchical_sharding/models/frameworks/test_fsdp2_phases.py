@@ -99,7 +99,7 @@ def test_the_peak_is_just_above_a_trace(trace):
 def test_a_model_with_a_soft_cap_has_the_masks_of_sdpa_unless_it_runs_eager_attention():
     """`transformers` 5.6 still ran Gemma 2 with SDPA, which gave this peak."""
     trace = Trace("gemma-2-9b", 16, 4096, "hpz", "4x1-none", 70.75)
-    instance = trace.instance(flash_attention=True)
+    instance = trace.instance(flash_attention=True, efficient_attention=True)
     peak = pl.evaluate(instance, trace.plan(instance)).metrics["memory"]
     assert 1 <= peak / GIB / trace.gib <= 1.08
     assert not any("eager attention" in note for note in instance.origin.notes)
@@ -113,6 +113,15 @@ def test_only_a_sequence_that_fills_the_window_needs_a_mask():
 
     # Two layers save a mask, and keys and values of 8 elements instead of 4; 1 % covers the rest.
     assert activations(64) - activations(65) == pytest.approx(1.01 * 2 * 2 * 64 * (64 + 2 * 4))
+
+
+def test_a_model_that_is_loaded_with_flash_attention_needs_no_mask_for_its_window():
+    def activations(window):
+        model = SHAPE | {"kind": "transformer", "gated": True, "vocabulary": 800, "window": window}
+        job = sharding_job(model, "H100:4", sequence=64, global_batch=4, flash_attention=True)
+        return job.training.batch.activations
+
+    assert activations(16) == activations(65)
 
 
 @pytest.mark.parametrize(
