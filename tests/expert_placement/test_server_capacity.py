@@ -105,6 +105,14 @@ def test_decoding_sizes_the_pool_of_windows_by_requests():
     assert not server("gpt-oss-120b", context=16384, requests=700).fits
 
 
+def test_decoded_requests_below_the_window_keep_the_default_ratio():
+    # A GPU has one head of 128 values in 12 full layers, and in 36 with a window of 8,192 tokens.
+    found = server("llama-4-scout", phase="decode", context=2048, requests=256)
+    request_bytes = 2 * 128 * 2 * (36 + 12 / 0.8) * (2048 + 512)
+    assert found.cache_requests == found.cache_bytes // request_bytes
+    assert found.fits
+
+
 def test_few_decoded_requests_get_two_further_windows():
     found = server("gpt-oss-120b", phase="decode", context=10**6, requests=64)
     request_tokens = 10**6 + 512

@@ -6,7 +6,7 @@ and reserves the rest for its batches. Each data-parallel rank of attention has 
 """
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from planner.models.expert_placement.costs import kv_cache
 from planner.models.expert_placement.costs.memory import catalog_model
@@ -78,6 +78,18 @@ class Server:
     def starts(self) -> bool:
         """Whether the weights leave memory for the batches and a cache."""
         return not self.missing_bytes
+
+    @property
+    def can_size_windows_by_requests(self) -> bool:
+        """Whether `--max-running-requests` would size a pool for sliding windows."""
+        model = catalog_model(self.view)
+        if model is None or self.token_bytes is None:
+            return False
+
+        # A server that only decodes has no radix cache, and so keeps only the running windows.
+        workload = self.view.fields.workload
+        has_both_pools = 0 < len(model.window_layers) < model.layers
+        return has_both_pools and workload.phase == "decode" and workload.context is not None
 
     @property
     def request_tokens(self) -> int | None:
@@ -183,39 +195,45 @@ def largest_server(view: View, tensor_parallel: int, weights: float, batches: Ba
     """Return the server with these batches, and the highest share that they leave."""
     memory = view.fields.topology.gpu_memory
     batch_bytes = batch_memory(view, batches)
-    token_bytes, window_bytes = _cache_prices(view, tensor_parallel)
     if not memory:
         # A static share that suits this GPU also suits every larger one.
         needed = weights + _WORKSPACE + batch_bytes
         memory = max(_ASSUMED_MEMORY, needed / (1 - 2 * _MAX_CONTEXT_SHARE))
 
     reserve = min(_WORKSPACE, _MAX_WORKSPACE_SHARE * memory) + batch_bytes
-    return Server(
+    server = Server(
         view=view,
         memory=memory,
         tensor_parallel=tensor_parallel,
         weights=weights,
-        token_bytes=token_bytes,
-        window_bytes=window_bytes,
+        token_bytes=_token_bytes(view, tensor_parallel),
         batches=batches,
         share=math.floor(100 * (1 - reserve / memory)) / 100,
     )
+    return _with_better_window_pool(server)
 
 
-def _cache_prices(view: View, tensor_parallel: int) -> tuple[float | None, float]:
-    """Return `token_bytes` and `window_bytes` of a server."""
+def _token_bytes(view: View, tensor_parallel: int) -> float | None:
+    """Return `token_bytes` of a server whose pools have SGLang's default ratio."""
     model = catalog_model(view)
     if not view.fields.topology.gpu_memory or model is None or start_obstacle(view):
-        return None, 0.0
+        return None
+    return kv_cache.token_bytes(model, view.model.bytes_per_cached_value, tensor_parallel)
 
-    # A server that only decodes has no radix cache, and so keeps only the running windows.
-    workload = view.fields.workload
-    value_bytes = view.model.bytes_per_cached_value
-    has_both_pools = 0 < len(model.window_layers) < model.layers
-    if has_both_pools and workload.phase == "decode" and workload.context:
-        full, windowed = kv_cache.pool_bytes(model, value_bytes, tensor_parallel)
-        return full, windowed * kv_cache.window_tokens(model)
-    return kv_cache.token_bytes(model, value_bytes, tensor_parallel), 0.0
+
+def _with_better_window_pool(by_ratio: Server) -> Server:
+    """Size the pool for sliding windows by requests, if the server can and then holds more."""
+    model = catalog_model(by_ratio.view)
+    if model is None or not by_ratio.can_size_windows_by_requests:
+        return by_ratio
+
+    value_bytes = by_ratio.view.model.bytes_per_cached_value
+    full, windowed = kv_cache.pool_bytes(model, value_bytes, by_ratio.tensor_parallel)
+    window_bytes = windowed * kv_cache.window_tokens(model)
+    by_requests = replace(by_ratio, token_bytes=full, window_bytes=window_bytes)
+
+    # Such a pool reserves a whole window even for a shorter request.
+    return max(by_requests, by_ratio, key=lambda server: server.cache_requests or 0)
 
 
 def _free_memory(memory: float) -> float:

@@ -159,6 +159,8 @@ def _cache_rows(server: Server) -> Iterator[tuple[str, str]]:
     if server.window_bytes and server.capacity:
         flags = f"--max-running-requests {server.capacity} --page-size {WINDOW_PAGE}"
         yield "", f"The pool for sliding windows is that of `{flags}`."
+    elif server.can_size_windows_by_requests and server.capacity:
+        yield "", "The pool for sliding windows is that without `--max-running-requests`."
 
 
 def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
