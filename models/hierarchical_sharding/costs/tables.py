@@ -18,7 +18,10 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.hierarchical_sharding.costs.collectives import collective_times
-from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
+from planner.models.hierarchical_sharding.frameworks.rules import (
+    is_left_to_deepspeed,
+    megatron_terms,
+)
 from planner.models.hierarchical_sharding.hierarchy.divisors import (
     DegreeVectors,
     PlanBatch,
@@ -55,6 +58,8 @@ class Durations:
     margin: FloatArray
     """The fraction by which the step time is raised if Megatron-FSDP is the only allowed framework
     that can run the plan; 0 otherwise."""
+    hides_nothing: BoolArray
+    """Whether only DeepSpeed's ZeRO-3 can run the plan, while the instance has FSDP2's overlap."""
 
 
 class CostTables:
@@ -131,6 +136,7 @@ class CostTables:
             overlaps_update=overlaps_update,
             rings_apart=self.vectors.has_rings_apart(plans),
             margin=margin,
+            hides_nothing=is_left_to_deepspeed(self.view, self.vectors, plans),
         )
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
@@ -297,7 +303,8 @@ def _saved_by_full_overlap(view: View, schedule: Schedule, times: Durations) -> 
         once=times.sync,
         rings_apart=times.rings_apart,
     )
-    return np.asarray((1 - _exposed_fraction(view, times.stage)) * hidden)
+    exposed = np.where(times.hides_nothing, 1.0, _exposed_fraction(view, times.stage))
+    return np.asarray((1 - exposed) * hidden)
 
 
 def _exposed_fraction(view: View, zero_stages: IntArray) -> FloatArray:

@@ -16,7 +16,10 @@ from typing import NamedTuple
 from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
 from planner.models.hierarchical_sharding.evaluation.accounting import PlanCosts
 from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
-from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
+from planner.models.hierarchical_sharding.frameworks.rules import (
+    is_left_to_deepspeed,
+    megatron_terms,
+)
 from planner.models.hierarchical_sharding.hierarchy.divisors import as_batch, vectors_of
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.plan import Sharding, Share
@@ -36,6 +39,8 @@ class _Traits(NamedTuple):
     """Whether its ring collectives within and between shard groups use different links."""
     margin: float
     """The fraction that is added to the step time; 0 unless only Megatron-FSDP runs the plan."""
+    hides_nothing: bool
+    """Whether only DeepSpeed's ZeRO-3 can run the plan, while the instance has FSDP2's overlap."""
 
 
 def _traits_of(view: View, share: Share) -> _Traits:
@@ -45,7 +50,12 @@ def _traits_of(view: View, share: Share) -> _Traits:
     vectors = vectors_of(layer.fanout)
     plans = as_batch(vectors, share.sharding)
     overlaps_update, margin = megatron_terms(view, vectors, plans, share.sharding.keep)
-    return _Traits(overlaps_update.item(), vectors.has_rings_apart(plans).item(), margin.item())
+    return _Traits(
+        overlaps_update=overlaps_update.item(),
+        has_concurrent_rings=vectors.has_rings_apart(plans).item(),
+        margin=margin.item(),
+        hides_nothing=is_left_to_deepspeed(view, vectors, plans).item(),
+    )
 
 
 def time_metrics(
@@ -65,7 +75,7 @@ def time_metrics(
     once = {name: costs.seconds[name] for name in _ONCE_PER_STEP}
     communication = sum(repeated.values()) + sum(once.values())
 
-    exposed = _exposed_fraction(view, share.sharding)
+    exposed = _exposed_fraction(view, share.sharding, traits)
     if exposed is not None:  # `overlap: all`
         saved = (1 - exposed) * _overlapped_seconds(view, schedule, costs.seconds, traits)
         step = compute + communication - saved
@@ -131,13 +141,15 @@ def _overlapped_seconds(
     return float(in_forward + in_backward)
 
 
-def _exposed_fraction(view: View, sharding: Sharding) -> float | None:
+def _exposed_fraction(view: View, sharding: Sharding, traits: _Traits) -> float | None:
     """Return the fraction of the overlapped time that still lengthens the step.
 
     It is `None` except under `overlap: all`.
     """
     if view.exposed is None:
         return None
+    if traits.hides_nothing:
+        return 1.0
 
     # A framework may run the lowest `bucket_stages` ZeRO stages with gradient buckets, instead of
     # layer by layer. Each of those stages then has an exposed fraction of its own.

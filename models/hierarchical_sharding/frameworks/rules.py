@@ -54,6 +54,17 @@ def pads_experts(
     return is_padded
 
 
+def is_left_to_deepspeed(view: View, vectors: DegreeVectors, plans: PlanBatch) -> Mask:
+    """Return the ZeRO-3 plans that FSDP2 is allowed to run, but cannot, since it would pad experts.
+
+    The instance has FSDP2's overlap, which these plans lack: DeepSpeed's ZeRO-3 hides nothing.
+    """
+    priced = view.priced_frameworks
+    if "fsdp2" not in priced or "any" in (*priced, *view.frameworks):
+        return np.zeros(len(plans), dtype=bool)
+    return pads_experts("fsdp2", view.layers, vectors, plans)
+
+
 def _deepspeed(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
     all_ranks = len(vectors) - 1
     p, q, g, o = plans.states

@@ -136,6 +136,24 @@ def test_fsdp2_gets_no_secondary_copy_that_pads_the_experts(gpus, method, is_pad
     assert verdict(instance, "fsdp2", pl.solve(instance).plan).expressible
 
 
+def test_a_secondary_copy_that_is_left_to_deepspeed_gets_no_overlap():
+    """With FSDP2's overlap, hpZ in DeepSpeed would be advised over plain FSDP, which is faster."""
+    job = {"sequence": 4096, "global_batch": 64}
+    instance = sharding_job("mixtral-8x7b", "H100:32", **job)
+    hpz = pl.solve(instance, "hpz").metrics
+    parts = hpz["compute_time"] + hpz["communication_time"] + hpz["optimizer_time"]
+    assert hpz["step_time"] == pytest.approx(parts)
+
+    best = pl.solve(instance)
+    assert best.is_optimal
+    assert verdict(instance, "fsdp2", best.plan).expressible
+    assert best.value < 0.85 * hpz["step_time"]
+
+    # FSDP2 runs the secondary copy of a dense model, and hides a part of its collectives.
+    dense = pl.solve(sharding_job("llama-3-8b", "H100:32", **job), "hpz").metrics
+    assert dense["step_time"] < dense["compute_time"] + dense["communication_time"]
+
+
 def test_padded_experts_are_priced_and_not_refused():
     """On 160 shards, 128 experts are padded to 160. PyTorch then holds 55.3 GiB of live tensors."""
     data = {"problem": "hierarchical_sharding", "model": "qwen3-235b"}
