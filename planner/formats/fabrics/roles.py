@@ -2,21 +2,24 @@
 
 A list has few *kinds* of device, which the letters of their names tell apart. A *reading* is a set
 of switches; all other devices are servers. The readings that differ from the guess in the roles of
-whole kinds are graded, and replace it if they are better. No kind takes a role against a sure hint,
-so a fabric that really is disconnected or irregular keeps its guess.
+whole kinds are graded, and replace it if they are better. No kind takes a role against a sure hint.
+
+Servers often join several networks, such as two planes or a management network. A reading is
+therefore graded by its largest network, and gains nothing by connecting them.
 """
 
 import fnmatch
 import itertools
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from fractions import Fraction
 from typing import NamedTuple
 
 from planner.formats.fabrics.fat_tree import NotFatTree, recognise_fat_tree
 from planner.formats.fabrics.gpu_nodes import SERVICE_NAME
 from planner.formats.fabrics.links import Link
+from planner.formats.fabrics.side_networks import MANAGEMENT_NAME
 from planner.formats.fabrics.tiers import Switches
 from planner.formats.fabrics.two_tiers import NotLeafSpine, find_tiers
 from planner.formats.fabrics.wiring import Cable, Wiring
@@ -40,9 +43,9 @@ class _Grade(NamedTuple):
     """The quality of a reading; a higher one is better."""
 
     is_plausible: bool = False
-    """Whether GPU servers may be among its servers, which hang on one tier of one network."""
+    """Whether GPU servers may be among its servers, which hang on one tier."""
     is_clos: bool = False
-    """Whether it gives a `leaf_spine` or a `fat_tree`."""
+    """Whether its largest network is a `leaf_spine` or a `fat_tree`."""
     follows_hints: bool = False
     """Whether each device has the role that its name or ports show."""
     ports_differ: bool = False
@@ -56,9 +59,12 @@ def best_readings(
 
     `is_switch` holds the roles that the file states.
     """
-    network = _Network(cables, is_switch)
+    # A management switch reaches every server, and would pass for a spine above them.
+    data_cables = [link for link in cables if not _is_for_management(link)]
+    network = _Network(data_cables, is_switch)
     first = frozenset(guess)
-    first_grade = network.grade(first)
+    # Any unconnected devices could pass for the leaves of a rail-only fabric, so only a guess may.
+    first_grade = network.grade(first, may_be_rail_only=True)
     if all(first_grade):
         return [first]
 
@@ -81,6 +87,10 @@ def as_patterns(switches: Collection[str], devices: Collection[str]) -> str:
     for pattern, names in names_by_pattern.items():
         items += names if fnmatch.filter(servers, pattern.lower()) else [pattern]
     return ",".join(items)
+
+
+def _is_for_management(link: Link) -> bool:
+    return any(MANAGEMENT_NAME.search(end.device) for end in (link.near, link.far))
 
 
 def _kind(device: str) -> tuple[str, ...]:
@@ -144,7 +154,7 @@ class _Network:
             return False
         return is_switch or all(len(self._peers[device]) > 1 for device in kind)
 
-    def grade(self, switches: Reading) -> _Grade:
+    def grade(self, switches: Reading, *, may_be_rail_only: bool = False) -> _Grade:
         """Return the quality of a reading."""
         servers = self._peers.keys() - switches
         if all(map(SERVICE_NAME.search, servers)):
@@ -152,23 +162,31 @@ class _Network:
 
         wiring = self._wiring(switches)
         graph = Switches(wiring)
-        leaves = graph.end_ports.keys()
+        networks = graph.components()
+        largest = max(networks, key=len, default=[])
+        leaves = graph.end_ports.keys() & largest
         on_one_tier = all(leaves.isdisjoint(graph.neighbours[leaf]) for leaf in leaves)
-        if not on_one_tier or len(graph.components()) != 1:
+        if not leaves or not on_one_tier:
             return _Grade()
 
+        lone_switches = sum(len(network) == 1 for network in networks)
+        is_rail_only = len(networks) > 1 and lone_switches >= len(leaves)
+        if is_rail_only and not may_be_rail_only:
+            return _Grade()
+
+        main_wiring = self._wiring({wiring.names[switch] for switch in largest})
         roles = self._role.items()
         follows_hints = all(role in (None, device in switches) for device, role in roles)
         switch_styles = set().union(*(self._port_styles.get(switch, ()) for switch in switches))
         return _Grade(
             is_plausible=True,
-            is_clos=_is_clos(wiring),
+            is_clos=not is_rail_only and _is_clos(main_wiring),
             follows_hints=follows_hints,
             ports_differ=all(switch_styles.isdisjoint(self._port_styles[each]) for each in servers),
         )
 
-    def _wiring(self, switches: Reading) -> Wiring:
-        """Return the wiring of a reading, with equal rates, since these say nothing of roles."""
+    def _wiring(self, switches: Set[str]) -> Wiring:
+        """Return the wiring of whole networks, with equal rates, since these show no roles."""
         names = sorted(switches & self._peers.keys())
         number = {switch: index for index, switch in enumerate(names)}
         rate = Fraction(1)
@@ -193,10 +211,12 @@ class _Network:
 
 def _is_clos(wiring: Wiring) -> bool:
     try:
-        find_tiers(wiring)
+        tiers = find_tiers(wiring)
     except NotLeafSpine:
         try:
             return recognise_fat_tree(wiring) is not None
         except NotFatTree:
             return False
-    return True
+
+    # With GPU servers as its spines, a fabric would have servers on only a few of its leaves.
+    return len(tiers.hosts_by_leaf) > len(tiers.leaves) / 2

@@ -158,7 +158,10 @@ def test_a_suggested_pattern_selects_no_server(tmp_path):
 
 
 def two_planes(names):
-    plane = clos(names, pods=1, storage=2, homes=2)
+    return in_two_planes(clos(names, pods=1, storage=2, homes=2))
+
+
+def in_two_planes(plane):
     switches = switches_of(plane)
     return [
         tuple(f"{device}-{side}" if device in switches else device for device in cable)
@@ -188,6 +191,34 @@ def with_storage_network(names):
 def test_a_disconnected_or_irregular_fabric_keeps_its_roles(fabric, server, tmp_path):
     cables = fabric(PLAIN | {"server": server})
     assert is_import_of(imported(write_sheet(cables, tmp_path, "Ethernet{k}")), cables)
+
+
+UNKNOWN = PLAIN | {"server": "cn{n}", "leaf": "lf{n}", "spine": "sp{n}"}
+
+
+def on_every_server(*switches):
+    return [(f"cn{n}", switch) for n in range(1, 7) for switch in switches]
+
+
+@pytest.mark.parametrize(
+    ("spines", "further_cables"),
+    [
+        (2, on_every_server("oob-sw1")),
+        (2, on_every_server("fe-sw1", "fe-sw2")),
+        (2, [*on_every_server("fe-sw1", "fe-sw2"), ("fe-sw1", "fe-sw2")]),
+        (0, on_every_server("oob-sw1")),
+        (0, list(itertools.product(["cpu1", "cpu2"], ["lf1", "lf2"]))),
+    ],
+)
+def test_servers_on_several_networks_do_not_become_switches(spines, further_cables, tmp_path):
+    cables = clos(UNKNOWN, pods=1, rails=8, spines=spines, servers=6) + further_cables
+    assert is_import_of(imported(write_sheet(cables, tmp_path, "Ethernet1/{k}")), cables)
+
+
+def test_servers_on_two_planes_do_not_join_them(tmp_path):
+    plane = clos(UNKNOWN, pods=1, rails=4, servers=6) + [("cpu1", "lf1"), ("cpu1", "lf2")]
+    cables = in_two_planes(plane)
+    assert is_import_of(imported(write_sheet(cables, tmp_path, "Ethernet1/{k}")), cables)
 
 
 def test_routes_are_refused_for_cores_that_reach_every_spine(tmp_path):
