@@ -60,7 +60,10 @@ def ecmp_job_times(
 
 def last_job_spread(times: JobTimes) -> Spread:
     """Return the statistics of the last job's time; a single sample has no known error."""
-    spread = replace(spread_of(times.samples, seed=0), mean=times.last_end)
+    # NumPy's default percentiles of 12 samples hold only 76 % of all hashes. Weibull's hold 85 %,
+    # and 90 % from 19 samples on.
+    p5, p95 = np.quantile(times.samples, [0.05, 0.95], method="weibull").tolist()
+    spread = replace(spread_of(times.samples, seed=0), mean=times.last_end, p5=p5, p95=p95)
     return spread if spread.draws > 1 else replace(spread, stderr=None)
 
 

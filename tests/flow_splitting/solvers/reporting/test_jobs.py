@@ -13,6 +13,7 @@ from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation.job_replay import JobTimes
 from planner.models.flow_splitting.evaluation.simulation import pooling
 from planner.models.flow_splitting.evaluation.simulation.event_loop import FINE
 from planner.models.flow_splitting.plans.hashing import all_hashed
@@ -253,3 +254,13 @@ def test_a_pooled_phase_keeps_its_fair_shares_if_fewer_queue_pairs_are_drawn(mon
     instance = load(*jobs, topology={"spines": 1}, routes="per_flow")
     times = ecmp_jobs.ecmp_job_times(instance, ecmp_jobs.Hashing(16)).times
     assert times[1] == pytest.approx(3, rel=0.02)
+
+
+def test_the_range_of_the_last_job_holds_nine_tenths_of_all_hashes():
+    # The share of a uniform distribution that a range holds is its width.
+    widths = []
+    for samples in np.random.default_rng(0).random((300, 24)):
+        times = JobTimes(samples.mean(keepdims=True), np.ones(1), np.ones(1), samples, True)
+        spread = ecmp_jobs.last_job_spread(times)
+        widths.append(spread.p95 - spread.p5)
+    assert np.mean(widths) == pytest.approx(0.9, abs=0.01)
