@@ -22,7 +22,8 @@ _LISTS = ("failed_links", "link_overrides", "failed_core_links")
 class PositionNote(str):
     """A note that a position is another switch's real name; even a study's variants show it."""
 
-    __slots__ = ()
+    axis_path: Path = ()
+    """Where the position stands if a study has set it, and otherwise empty."""
 
 
 def with_real_names(document: Document, respell: Callable[[Document], Document]) -> Document:
@@ -105,7 +106,7 @@ def _with_positions_spelled_out(document: Document, fabric: Path) -> Document:
     shadowed = _shadowed(names)
     keeps_overrides = document.touched_by != "study" and not document.is_overridden(fabric)
 
-    notes: dict[str, str] = {}
+    notes: dict[tuple[str, str, Path], PositionNote] = {}
     for path in _spine_paths(data, fabric):
         spine = at(data, path)
         if not isinstance(spine, str) or spine not in shadowed:
@@ -117,13 +118,15 @@ def _with_positions_spelled_out(document: Document, fabric: Path) -> Document:
         meant = [str(names.get(f"pod{pod}/{spine}", spine)) for pod in _pods(data, fabric, path)]
         if meant and meant != [spine]:
             switches = " or ".join(f"`{name}`" for name in meant)
-            notes.setdefault(
-                f"{spine} {switches}",
+            note = PositionNote(
                 f"`{spine}` in `{format_path(path)}` means the switch {switches}, and not the "
                 f"switch `{spine}`: beside `{_FORMER_KEY}`, spines are named by position. Import "
-                "the fabric again to name them as they are called.",
+                "the fabric again to name them as they are called."
             )
-    return document.changed(data, notes=tuple(map(PositionNote, notes.values())))
+            if document.touched_by == "study" and document.is_overridden(path):
+                note.axis_path = path
+            notes.setdefault((spine, switches, note.axis_path), note)
+    return document.changed(data, notes=tuple(notes.values()))
 
 
 def _pods(data: Any, fabric: Path, spine_path: Path) -> list[int]:

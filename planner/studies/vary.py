@@ -10,7 +10,7 @@ For `fabric.yaml --vary topology.spines=2,4,8`, the file `fabric.study-1.yaml` h
 """
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -45,7 +45,8 @@ def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Stu
         folder = Path()
         stem = stem.removesuffix(".result")
 
-    data, touched = _with_axes(document.data, _set_and_varied_axes(options, fixed))
+    new_axes = _set_and_varied_axes(options, fixed)
+    data, touched = _with_axes(document.data, new_axes)
     data.setdefault("store", f"{stem}.results.db")
     # Write the study as YAML, one top-level key at a time.
     text = "".join(instance_text({key: value}) for key, value in data.items())
@@ -61,11 +62,22 @@ def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Stu
 
     if not path.exists():
         study.check()  # An invalid study is not saved.
+        _refuse_shadowed_positions(study, new_axes)
         try:
             write_file(path, text)
         except OSError as error:
             raise unwritable(path, error) from None
     return study
+
+
+def _refuse_shadowed_positions(study: Study, axes: Iterable[str]) -> None:
+    """Refuse an option whose real name of a switch the study would read as another's position."""
+    for name in axes:
+        path, _ = parse_path(name)
+        if any(place[: len(path)] == path for place in study._shadowed_positions):
+            message = f"a switch's real name in {quote(name)} would mean another switch"
+            fix = "Import the fabric again, or write the position, such as `pod0/spine1`."
+            raise refuse("axis-form", message, fix)
 
 
 def _set_and_varied_axes(options: Sequence[str], fixed: Sequence[str]) -> dict[str, Any]:

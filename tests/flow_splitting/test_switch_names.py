@@ -2,6 +2,7 @@
 
 import csv
 import json
+from pathlib import Path
 
 import pytest
 
@@ -11,6 +12,7 @@ from planner.models.base.instance import digest
 from planner.models.flow_splitting.input.ranks import rank_hosts
 from planner.models.flow_splitting.variants.scenarios import single_link_failures
 from planner.models.topologies.fabrics.cabling import compile_cabling
+from planner.studies.vary import varied
 
 # The real names count from 1, and so look like the positions of other switches.
 NAMES = {
@@ -261,6 +263,27 @@ def test_a_former_study_means_positions(caplog):
     (case,) = study.cases
     assert changed(study._instance_of(case.variant)) == {"leaf1 spine2"}
     assert caplog.text.count("means the switch `spine2`") == 1
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("in_cluster", [False, True])
+def test_a_new_axis_does_not_take_a_real_name_for_a_position(in_cluster, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    former = FORMER_TREE | {"failed_links": [["leaf2", "spine1"]]}
+    instance = data(former)
+    field = "topology.failed_links"
+    if in_cluster:
+        Path("site.json").write_text(json.dumps(cluster(former)))
+        instance = data({}, cluster={"file": "site.json"})
+        field = "cluster.fabrics.eth.failed_links"
+    file = Path("old.json")
+    file.write_text(json.dumps(instance))
+
+    with pytest.raises(pl.InputError, match="would mean another switch"):
+        varied(file, [f"{field}=[],[[leaf2,spine1]]"])
+    assert not list(tmp_path.glob("*.yaml"))
+    assert len(varied(file, [f"{field}=[],[[leaf2,pod0/spine0]]"]).cases) == 2
+    assert len(varied(file, ["workload.collective.size=1 GB,2 GB"]).cases) == 2
 
 
 def test_a_stored_case_keeps_its_identity_and_a_real_name_gets_another():

@@ -103,6 +103,8 @@ class Definition:
         self._identified: Identified | None = None
         self._instances: dict[Variant, Instance] = {}
         self._shown_notes = set(first_instance.origin.notes)
+        self._shadowed_positions: set[tuple[str | int, ...]] = set()
+        """Where the axes have set a position that reads like another switch's real name."""
         self._changing_schemes: dict[Variant, set[str]] = {}
         """For each loaded variant, those of `_schemes_to_test` that change it."""
 
@@ -204,7 +206,10 @@ class Definition:
         with without_notes():
             instance = self._base_of(variant).changed(variant.changes)
         for note in instance.origin.notes:
-            if isinstance(note, PositionNote) and note not in self._shown_notes:
+            if not isinstance(note, PositionNote):
+                continue
+            self._shadowed_positions.add(note.axis_path)
+            if note not in self._shown_notes:
                 self._shown_notes.add(note)
                 logging.getLogger(__name__).warning("warning: %s", note)
 

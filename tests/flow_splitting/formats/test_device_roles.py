@@ -216,7 +216,7 @@ def test_servers_on_several_networks_do_not_become_switches(spines, further_cabl
 
 
 def test_servers_on_two_planes_do_not_join_them(tmp_path):
-    plane = clos(UNKNOWN, pods=1, rails=4, servers=6) + [("cpu1", "lf1"), ("cpu1", "lf2")]
+    plane = [*clos(UNKNOWN, pods=1, rails=4, servers=6), ("cpu1", "lf1"), ("cpu1", "lf2")]
     cables = in_two_planes(plane)
     assert is_import_of(imported(write_sheet(cables, tmp_path, "Ethernet1/{k}")), cables)
 
