@@ -12,7 +12,7 @@ from typing import NamedTuple
 from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
-from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning
+from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, format_time
 from planner.solvers.flow_splitting.reporting.deployment import with_remark
 from planner.solvers.flow_splitting.reporting.fair_sharing import UNPACED
 from planner.solvers.flow_splitting.reporting.job_times import job_times
@@ -45,8 +45,7 @@ def with_replay(
 ) -> tuple[Headline, float | None]:
     """Return the new headline, and tuned ECMP's makespan if that headline compares makespans."""
     if instance.workload.jobs:
-        has_startup = any(job.startup for job in job_times(instance, outcome, tuning))
-        return replace(headline, gain=TRANSFER_GAIN if has_startup else LAST_JOB_GAIN), None
+        return replace(headline, gain=_gain_of_jobs(instance, outcome, tuning)), None
 
     makespans = _makespans(instance, plan, outcome, tuning)
     if makespans is None:
@@ -57,6 +56,21 @@ def with_replay(
     if paced.matches(makespans):
         return headline, None  # The gain holds with and without pacing.
     return _by_last_flow(headline, makespans.plan, paced.plan), makespans.ecmp
+
+
+def _gain_of_jobs(instance: FlowSplitting, outcome: Outcome, tuning: Tuning) -> str:
+    """Return the template for the gain of jobs; a start-up can leave little of that gain."""
+    jobs = job_times(instance, outcome, tuning)
+    if not any(job.startup for job in jobs):
+        return LAST_JOB_GAIN
+
+    ecmp_ends = [job.hashed + job.startup for job in jobs if job.hashed is not None]
+    if not ecmp_ends:
+        return TRANSFER_GAIN
+
+    planned = format_time(instance, max(job.planned + job.startup for job in jobs))
+    hashed = format_time(instance, max(ecmp_ends))
+    return f"{TRANSFER_GAIN}; with start-up, it takes {planned} against about {hashed}"
 
 
 def _makespans(

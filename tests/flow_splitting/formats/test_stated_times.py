@@ -65,4 +65,9 @@ def test_the_gain_of_jobs_says_that_it_omits_a_notable_start_up():
     jobs = [job | {"collective": job["collective"] | {"size": "500 kB"}} for job in JOBS]
     result = solved({"spines": 4, "link_rate": "100G"}, routes="per_target", jobs=jobs)
     assert "without start-up, the last job finishes" in result.headline
+    planned = result.headline.partition("with start-up, it takes ")[2].partition(" us")[0]
+    assert float(planned) == pytest.approx(result.value * 1e6 + 20.4, abs=0.6)
+    hashed = result.headline.partition(" against about ")[2].partition(" us")[0]
+    ecmp = result.performance.baseline.value
+    assert float(hashed) == pytest.approx(ecmp * 1e6 + 20.4, rel=0.1)
     assert dict(answer_of(result).metrics)["job job0"].endswith("start-up adds 20.4 us")
