@@ -10,7 +10,6 @@ Besides its meaning and unit, a `Measure` may have these settings:
   present limit, and its `value_for` converts a limit to the field's value.
 """
 
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -19,7 +18,8 @@ from planner.models.base.limit_field import LimitField
 from planner.models.base.measures import Itemised, Measure
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted
-from planner.models.entanglement_scheduling.compiled.demands import global_jitter_limit
+from planner.models.entanglement_scheduling.compiled.demands import global_jitter_limit, names_of
+from planner.models.entanglement_scheduling.input.workload import Demands
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 
 
@@ -33,13 +33,17 @@ def _demands(instance: EntanglementScheduling) -> Sequence[str]:
 
 def _demand_ends(instance: EntanglementScheduling) -> dict[str, str]:
     """Return the end nodes of each demand without a name of its own, as in `a-b`."""
-    nodes = instance.view.network.names
-    ends = {}
-    for demand in instance.view.demands:
-        is_unnamed = re.fullmatch(r"demand\d+", demand.name)
-        if is_unnamed and demand.source is not None and demand.target is not None:
-            ends[demand.name] = f"{nodes[demand.source]}-{nodes[demand.target]}"
+    # Random demands change with the network and the hardware, so no ends hold for a whole study.
+    if not isinstance(instance.workload, Demands):
+        return {}
 
+    # This avoids the instance's view, which may need a search for the periods.
+    demands = instance.workload.demands
+    ends = {
+        name: f"{demand.source}-{demand.target}"
+        for name, demand in zip(names_of(instance, demands), demands, strict=True)
+        if not demand.name
+    }
     counts = Counter(ends.values())
     return {name: text if counts[text] == 1 else f"{text} ({name})" for name, text in ends.items()}
 

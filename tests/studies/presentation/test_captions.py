@@ -1,5 +1,7 @@
 """Unnamed demands are shown by their ends, and a bar by all the failures that it stands for."""
 
+import pytest
+
 import planner as pl
 from planner.results.writing.wrapping import plain
 from planner.studies.presentation.pictures import pictures
@@ -43,6 +45,24 @@ def test_a_caption_is_used_only_if_it_identifies_the_demand_in_every_case(tmp_pa
 
     moved = {"workload.demands[0].from": ["hub", "y"]}
     assert captions(network(("hub", "x"), ("hub", "y")), moved, store) == {"demand1": "hub-y"}
+
+
+def test_random_demands_have_no_caption_since_each_network_draws_others(tmp_path):
+    drawn = {
+        "problem": "entanglement_scheduling",
+        "topology": {"kind": "star", "size": 3, "length": "5 km"},
+        "hardware": {"links": "nv"},
+        "workload": {"kind": "random", "load": "20 Hz", "min_fidelity": 0.55, "seed": 1},
+    }
+    assert captions(drawn, {"topology.size": [3, 5]}, tmp_path / "s.db") == {}
+
+
+def test_captions_need_no_search_for_periods(tmp_path, monkeypatch):
+    timetable = network(("hub", "x")) | {"mode": "timetable"}
+    study = pl.study(timetable, axes={"workload.demands[0].rate": ["1 Hz", "2 Hz"]})
+    table = study.results(tmp_path / "s.db").table
+    monkeypatch.setattr(type(study.instance), "view", property(lambda _: pytest.fail("compiled")))
+    assert table.captions(table.measures["served"].itemised) == {"demand0": "hub-x"}
 
 
 def test_the_terminal_shows_a_no_break_space_as_a_space():
