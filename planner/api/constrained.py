@@ -3,18 +3,19 @@
 1. The *relaxed* instance, which has no constraints, is solved as usual. Its certificate stays
    valid, and if it has no plan, neither has the instance.
 2. If its plan meets the constraints, that plan is the answer.
-3. Otherwise `auto` runs the problem's *fitting method*, which starts from that plan. Any other
+3. Otherwise `auto` searches a second time. If the instance's view has the constraints, it runs the
+   usual methods, and else the problem's *fitting method*, which starts from that plan. Any other
    method that the user has named reports the violations instead.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 
 from planner.api.anytime import FIRST_SHARE
 from planner.api.request import Request
 from planner.api.sources import problem_of
 from planner.api.stages import Stage, best_of, sign_of
-from planner.models.base.evaluation import Reason, Violation
+from planner.models.base.evaluation import Reason
 from planner.models.base.instance import Instance
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.constraints.check import evaluate_plan, with_rule_violations
@@ -45,10 +46,13 @@ BY_FORMULATION = Method(
 )
 """The fitting method of a problem that declares none."""
 
+Search = Callable[[Request], Stage]
+
 
 def fitting_method(instance: Instance) -> Method:
     """Return the method that finds a plan within the instance's constraints."""
-    return problem_of(instance).solver.fitting or BY_FORMULATION
+    method = problem_of(instance).solver.fitting or BY_FORMULATION
+    return replace(method, options={START: "the answer without the constraints"})
 
 
 def refutation(
@@ -105,77 +109,54 @@ def solve_relaxed(
     return replace(stage, answer=answer, findings=replace(stage.findings, evaluation=checked))
 
 
-def fitted(
-    instance: Instance,
-    relaxed: Stage,
-    request: Request,
-    run_method: Callable[[Method, Request], Stage] | None,
-) -> Stage:
+def fitted(instance: Instance, relaxed: Stage, request: Request, search: Search | None) -> Stage:
     """Return the best answer that meets the constraints, given the stage of `solve_relaxed`.
 
-    `run_method` runs and verifies one method; it is `None` if no further method may run.
+    `search` runs and verifies the second search; it is `None` if no further method may run.
     """
+    needs_start = not instance._has_constraints_in_view
     evaluation = relaxed.findings.evaluation
-    if relaxed.answer.plan is None or relaxed.is_defective:
+    if relaxed.is_defective or (needs_start and relaxed.answer.plan is None):
         return relaxed
-    if evaluation is None:  # Its verification was cut short, so it may violate the constraints.
-        return _without_plan(relaxed, ())
-    if run_method is None:  # A plan that was rescued from a lost worker may be a fitted one.
-        relaxed = replace(relaxed, answer=replace(relaxed.answer, baselines={}))
+    if needs_start and evaluation is None:  # The plan's verification was cut short.
+        return _without_plan(relaxed)
 
-    has_left_time = _has_left_time(relaxed, request)
+    if search is None:  # A plan that was rescued from a lost worker may be a fitted one.
+        relaxed = replace(relaxed, answer=replace(relaxed.answer, baselines={}))
+    elif relaxed.answer.infeasible:  # The constraints may add reasons, which `verify` expects.
+        return search(request)
+
     needs_fitting = problem_of(instance).solver.needs_fitting
     is_partly_met = needs_fitting is not None and needs_fitting(instance, relaxed.answer.plan)
-    if not evaluation.violations and not has_left_time and not is_partly_met:
+    if _is_final(relaxed, request) and not is_partly_met:
         return relaxed
 
-    method = fitting_method(instance)
-    incumbent = _without_plan(relaxed, evaluation.violations) if evaluation.violations else relaxed
-    if run_method is None or relaxed.stopped_by in ("interrupt", "memory"):
+    incumbent = relaxed if relaxed.feasible_evaluation else _without_plan(relaxed)
+    if search is None or relaxed.stopped_by in ("interrupt", "memory"):
         return incumbent
-    if refusal := method.refuses(instance):
-        note = f"No plan was fitted to the constraints: {refusal}."
-        return replace(incumbent, notes=(*incumbent.notes, note))
 
-    method = replace(method, options={START: "the answer without the constraints"})
-    fit = run_method(method, replace(request, options={START: relaxed.answer}))
+    if needs_start:
+        if refusal := fitting_method(instance).refuses(instance):
+            note = f"No plan was fitted to the constraints: {refusal}."
+            return replace(incumbent, notes=(*incumbent.notes, note))
+        request = replace(request, options={START: relaxed.answer})
+    fit = search(request)
     return _merged(instance, incumbent, fit, request.tolerance, prefers_fit=is_partly_met)
 
 
-def searched_again(
-    instance: Instance,
-    relaxed: Stage,
-    request: Request,
-    search: Callable[[Instance, Request], Stage],
-) -> Stage:
-    """Return what `fitted` does, for an instance whose own search meets its constraints."""
-    evaluation = relaxed.findings.evaluation
-    if relaxed.is_defective:
-        return relaxed
-    if relaxed.answer.infeasible:  # The constraints may add reasons, which `verify` expects.
-        return search(instance, request)
-
-    incumbent = relaxed
-    if evaluation is None or evaluation.violations:
-        incumbent = _without_plan(relaxed, evaluation.violations if evaluation else ())
-    else:
-        free_value = relaxed.answer.baselines.get(RELAXED)
-        has_left_time = _has_left_time(relaxed, request)
-        if matches(evaluation.objective.value, free_value, COMBINATORIAL) and not has_left_time:
-            return relaxed
-
-    if relaxed.stopped_by in ("interrupt", "memory"):
-        return incumbent
-    return _merged(instance, incumbent, search(instance, request), request.tolerance)
+def _is_final(relaxed: Stage, request: Request) -> bool:
+    """Return whether a plan meets the constraints at no cost, and its search has left no time."""
+    evaluation = relaxed.feasible_evaluation
+    has_left_time = relaxed.stopped_by == "time" and request.budget.time_limit is not None
+    if evaluation is None or has_left_time:
+        return False
+    return matches(evaluation.objective.value, relaxed.answer.baselines.get(RELAXED), COMBINATORIAL)
 
 
-def _has_left_time(relaxed: Stage, request: Request) -> bool:
-    """Return whether a search was stopped in order to continue under the constraints."""
-    return relaxed.stopped_by == "time" and request.budget.time_limit is not None
-
-
-def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
+def _without_plan(relaxed: Stage) -> Stage:
     """Return a stage whose plan violates constraints as one without a plan, which says why."""
+    evaluation = relaxed.findings.evaluation
+    violations = evaluation.violations if evaluation else ()
     reasons = tuple(
         Reason(
             code=UNMET,
@@ -193,7 +174,7 @@ def _without_plan(relaxed: Stage, violations: Sequence[Violation]) -> Stage:
 
 
 def _merged(
-    instance: Instance, incumbent: Stage, fit: Stage, tolerance: float, *, prefers_fit: bool = False
+    instance: Instance, incumbent: Stage, fit: Stage, tolerance: float, *, prefers_fit: bool
 ) -> Stage:
     """Return the better plan of both stages with their strongest bounds, and their total times."""
     stages = [fit, incumbent] if incumbent.answer.plan is None or prefers_fit else [incumbent, fit]
