@@ -72,7 +72,7 @@ class Choose(Record):
     minimise: Text | Weights | None = None
     """What to minimise, such as `cost`; without this or `maximise`, the objective decides. Weights
     by name, such as `{cables: 1950, alpha_beta_time: 40 per ms}`, give the metric `weighted_sum`.
-    It is shown as the price if it is minimised and no plan changes it."""
+    It is called `price` if it is minimised and no plan changes it."""
     maximise: Text | Weights | None = None
     """What to maximise instead."""
     at_most: dict[str, Any] = Field(default={})

@@ -6,3 +6,5 @@ FIGURE, BASELINE, GAIN, RUNNING = NAMES = ("figure", "baseline", "gain", "runnin
 """What cases of every problem can be compared by, unless it has a metric of the same name."""
 WEIGHTED_SUM = "weighted_sum"
 """The goal of a study that gives weights under `minimise` or `maximise`."""
+PRICE = "price"
+"""The name of that sum if it is minimised, and no plan changes it."""

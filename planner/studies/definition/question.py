@@ -22,7 +22,7 @@ from planner.models.base.measures import Unit, split_item
 from planner.results.shown import measures_of
 from planner.studies.definition.errors import ErrorCollector
 from planner.studies.definition.fields import Choose, Fields
-from planner.studies.definition.figures import NAMES, OWN_FIGURES, WEIGHTED_SUM
+from planner.studies.definition.figures import NAMES, OWN_FIGURES, PRICE, WEIGHTED_SUM
 from planner.studies.definition.suggestions import suggest_metric
 from planner.studies.definition.values import magnitude, threshold, weight
 
@@ -63,8 +63,7 @@ def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector)
     if measures:
         # `OWN_FIGURES` describe the solve: `gap`, `seconds` and the like.
         metric_names = [*measures, *_figure_names(problem), *OWN_FIGURES, *axis_names]
-        if fields.choose and fields.choose.weights:
-            metric_names.append(WEIGHTED_SUM)
+        metric_names += sum_names(fields, problem)
         check_name("value", show.value, metric_names, "metrics")
         for name in show.pareto or ():
             check_name("pareto", name, metric_names, "metrics")
@@ -90,7 +89,7 @@ def read_choose(
 
         metric, _ = split_item(name, measures)
         is_term = len(place) == 3 and key in GOAL_KEYS
-        is_sum = name == WEIGHTED_SUM and bool(choose.weights)
+        is_sum = name in sum_names(fields, instance.problem)
         if (is_sum and is_term) or (measures and metric not in units and not is_sum):
             message = f"{quote(name)} is not a metric or a numeric axis"
             fix = suggest_metric(instance.problem, name, [*figure_names, *units])
@@ -101,6 +100,14 @@ def read_choose(
                 if not is_term:
                     thresholds[key, name] = number
     return thresholds
+
+
+def sum_names(fields: Fields, problem: str) -> tuple[str, ...]:
+    """Return the names that stand for the goal, if that is a weighted sum."""
+    if fields.choose is None or not fields.choose.weights:
+        return ()
+    is_taken = PRICE in fields.axes or PRICE in measures_of(problem)
+    return (WEIGHTED_SUM,) if fields.choose.maximise or is_taken else (WEIGHTED_SUM, PRICE)
 
 
 def read_number(document: Document, fields: Fields, key: str, name: str, unit: Unit) -> float:

@@ -12,7 +12,6 @@ from dataclasses import replace
 from statistics import fmean
 
 from planner.studies.definition.fields import Choose
-from planner.studies.definition.figures import WEIGHTED_SUM
 from planner.studies.definition.labels import scenario_axes
 from planner.studies.presentation.entries import Entry, grouped, sweeps
 from planner.studies.presentation.ignored import why_ignored
@@ -50,16 +49,10 @@ class Choices:
             for choice, members in self.members.items():
                 values[choice] = self._worst_mean(series, members)
 
-        for axis in set(self.sources(series)) & set(self.axes):
+        for axis in set(series.sources) & set(self.axes):
             for choice in self._choices_that_ignore(axis):
                 values[choice] = None
         return replace(series, values=values)
-
-    def sources(self, series: Series) -> list[str]:
-        """Return the names of the terms of a weighted sum, or else the series' own name."""
-        if series.name == WEIGHTED_SUM:
-            return [term.series.name for term in self.table.terms]
-        return [series.name]
 
     def _worst_mean(self, series: Series, members: Sequence[Entry]) -> float | None:
         """Return the value of a choice; `None` unless each case has a feasible plan and a value."""

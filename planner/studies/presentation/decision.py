@@ -172,7 +172,7 @@ class Decision:
         table = self.cases
         if self.choices.effective_axes:
             # Some axis has an effect, so an ignored one matters only as the goal or in a limit.
-            needed = [name for series in self.compared for name in self.choices.sources(series)]
+            needed = [name for series in self.compared for name in series.sources]
         else:
             # The model ignores every axis along which there is something to choose.
             needed = self.choices.varied_axes
@@ -217,8 +217,7 @@ class Decision:
 
     def is_fixed(self, series: Series) -> bool:
         """Return whether the choice alone decides a series, whatever the plan and the failure."""
-        sources = self.choices.sources(series)
-        return series.is_fixed and set(sources).isdisjoint(self.choices.adverse_axes)
+        return series.is_fixed and set(series.sources).isdisjoint(self.choices.adverse_axes)
 
     def name(self, case: int) -> str:
         """Return the display name of a choice."""

@@ -18,7 +18,6 @@ from planner.models.base.evaluation import Sense
 from planner.models.base.measures import Unit, unit_name
 from planner.models.base.readable import natural_unit
 from planner.results import shown
-from planner.studies.definition.figures import WEIGHTED_SUM
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.sheet import Column
 
@@ -54,6 +53,13 @@ class Series:
     """Whether it is an axis or a property of the design, which no choice of plan changes."""
     if_zero: str = ""
     """For values that are 0 or 1, the clause that a 0 stands for."""
+    term_names: Sequence[str] = ()
+    """For a weighted sum, the series that it adds up."""
+
+    @property
+    def sources(self) -> Sequence[str]:
+        """The names of the terms of a weighted sum, or else its own name."""
+        return self.term_names or [self.name]
 
     @property
     def sign(self) -> int:
@@ -138,7 +144,7 @@ class Series:
             return shown.rounded(number, error=None)  # Three digits, with trailing zeros.
 
         # Designs may differ only in the last digits of their prices.
-        if self.name == WEIGHTED_SUM and self.is_fixed and abs(number) >= 1:
+        if self.term_names and self.is_fixed and abs(number) >= 1:
             return f"{number:,.0f}" if self._is_count else f"{number:,.2f}"
 
         # Near 1, as of a hit rate or a convergence factor, the distance from 1 matters.

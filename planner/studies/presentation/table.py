@@ -17,14 +17,14 @@ from dataclasses import replace
 
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import refuse
-from planner.models.base.evaluation import Objective
+from planner.models.base.evaluation import Objective, Sense
 from planner.models.base.measures import Measure, split_item
 from planner.models.base.quantities import Dimension
 from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.result import Result
 from planner.studies.definition.definition import Definition
-from planner.studies.definition.figures import FIGURE, NAMES, OWN_FIGURES, RUNNING, WEIGHTED_SUM
+from planner.studies.definition.figures import FIGURE, NAMES, OWN_FIGURES, PRICE, RUNNING
 from planner.studies.definition.labels import (
     axis_titles,
     case_name,
@@ -33,6 +33,7 @@ from planner.studies.definition.labels import (
     intact_labels,
     seed_axes,
 )
+from planner.studies.definition.question import sum_names
 from planner.studies.definition.suggestions import suggest_metric
 from planner.studies.definition.values import magnitude
 from planner.studies.presentation.captions import item_captions
@@ -360,9 +361,8 @@ class CaseTable:
 
         if name in OWN_FIGURES:  # `objective`, `bound`, `gap` and `seconds`.
             return self._row_series(name)
-        if name == WEIGHTED_SUM and (choose := self.study.fields.choose) and choose.weights:
-            is_finished = [entry.is_finished for entry in self]
-            return weighted_sum(self.terms, "max" if choose.maximise else "min", is_finished)
+        if name in sum_names(self.study.fields, self.study.problem.name):
+            return self._sum_series()
         # An axis may have the name of a metric. The metric wins only if some case has it.
         if name in self._metric_names or (name in self.measures and name not in self.study.axes):
             return self._metric_series(name)
@@ -383,6 +383,15 @@ class CaseTable:
         known = [*NAMES, *figure_names, *self.metrics, *OWN_FIGURES, *self.axes, *self.measures]
         fix = suggest_metric(self.study.problem.name, name, known)
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
+
+    def _sum_series(self) -> Series:
+        """Return the study's goal, which is a weighted sum."""
+        fields = self.study.fields
+        sense: Sense = "max" if fields.choose and fields.choose.maximise else "min"
+        total = weighted_sum(self.terms, sense, [entry.is_finished for entry in self])
+        if total.is_fixed and PRICE in sum_names(fields, self.study.problem.name):
+            return replace(total, name=PRICE, label=PRICE)
+        return total
 
     @functools.cached_property
     def terms(self) -> list[Term]:

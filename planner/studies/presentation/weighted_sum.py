@@ -37,10 +37,15 @@ def weighted_sum(terms: Sequence[Term], sense: Sense, is_finished: Sequence[bool
         values.append(total)
         errors.append(deviation / abs(total) if total else None)
 
-    is_fixed = all(term.series.is_fixed for term in terms)
-    label = "price" if is_fixed and sense == "min" else "weighted sum"
     return Series(
-        WEIGHTED_SUM, label, "1", sense, values, errors if any(errors) else (), is_fixed=is_fixed
+        name=WEIGHTED_SUM,
+        label="weighted sum",
+        unit="1",
+        sense=sense,
+        values=values,
+        errors=errors if any(errors) else (),
+        is_fixed=all(term.series.is_fixed for term in terms),
+        term_names=[term.series.name for term in terms],
     )
 
 

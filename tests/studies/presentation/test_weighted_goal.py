@@ -33,8 +33,20 @@ def test_table_headline_export_and_report_show_the_price(tmp_path):
 
     run.export(tmp_path / "all.csv")
     rows = csv.DictReader((tmp_path / "all.csv").read_text().splitlines())
-    assert [float(row["weighted_sum"]) for row in rows] == [135_800, 243_500]
+    assert [float(row["price"]) for row in rows] == [135_800, 243_500]
     assert "135,800" in pl.report(run)
+
+
+def test_a_limit_takes_the_price_by_the_name_of_its_column():
+    choose = {"minimise": {"racks": 100}, "at_least": {"price": 350}}
+    answer = answer_of({"racks": [3, 4, 5]}, [row_of(1)] * 3, choose=choose)
+    assert headline(answer).startswith("Use 4 racks (price 400)")
+
+
+def test_an_axis_called_price_keeps_its_name():
+    answer = answer_of({"price": [3, 4]}, [row_of(1)] * 2, choose={"minimise": {"price": 100}})
+    assert answer.table.series("price").values == [3, 4]
+    assert cells(answer.sheet(), "weighted sum") == ["300", "400"]
 
 
 def test_a_price_keeps_its_cents():
