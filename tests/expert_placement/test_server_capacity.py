@@ -50,6 +50,33 @@ def test_an_unknown_capacity_is_not_said_to_fit():
     assert "fit" not in result.headline
 
 
+def test_requests_beyond_the_longest_context_do_not_fit():
+    """SGLang 1.0.2 accepts up to `max_position_embeddings` tokens of input and output."""
+    data = question("qwen3-30b", context=40_960, requests=8)
+    assert pl.solve(data, "contiguous").headline.startswith("8 requests of 40,960 tokens fit")
+
+    data["workload"]["context"] += 1
+    result = pl.solve(data, "contiguous")
+    assert result.headline.startswith("The requests are too long")
+    assert "they have 40,961 tokens, but the model accepts at most 40,960" in result.headline
+    assert "context-exceeds-model" in [warning.code for warning in result.warnings]
+
+
+@pytest.mark.parametrize(
+    ("settings", "longest"),
+    [
+        ({"context_length": 131_072}, 131_072),
+        ({"context_length": 32_768}, 32_768),
+        ({"context_length": 40_960, "rope_scaling": {"kind": "linear", "factor": 2}}, 81_920),
+    ],
+)
+def test_a_described_model_has_its_own_longest_context(settings, longest):
+    for context, is_accepted in ((longest, True), (longest + 1, False)):
+        data = question("qwen3-30b", context=context, requests=1)
+        data["model"] = {"base": "qwen3-30b", "settings": settings}
+        assert (shortfall_of(server_of(pl.load(data).view)) is None) == is_accepted
+
+
 def test_an_overloaded_server_halves_its_batches():
     assert server("qwen3-235b", context=4096, requests=66).capacity == 70
     overloaded = server("qwen3-235b", context=4096, requests=128)

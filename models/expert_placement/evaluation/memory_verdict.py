@@ -16,6 +16,8 @@ from planner.models.expert_placement.costs.sglang_memory import (
     with_margin,
 )
 from planner.models.expert_placement.costs.sglang_obstacles import sizes_sglang, start_obstacle
+from planner.models.expert_placement.input.model_sizes import longest_context
+from planner.models.expert_placement.view import View
 
 EXCEEDS_MEMORY = "experts-exceed-memory"
 _MARGIN = f"a margin of {100 * CACHE_MARGIN:g} %"
@@ -31,7 +33,8 @@ class Shortfall(NamedTuple):
     reason: str
     """A clause with the amounts."""
     warning: PlanWarning
-    is_of_memory: bool = True
+    note: str | None = None
+    """A few words for the plan's row, if the cause is not a lack of memory."""
 
 
 def shortfall_of(server: Server) -> Shortfall | None:
@@ -45,7 +48,7 @@ def shortfall_of(server: Server) -> Shortfall | None:
     if sizes_sglang(view) and (obstacle := start_obstacle(view)):
         return _no_known_flags(server, obstacle)
     if server.fits or not is_memory_known:
-        return None
+        return _exceeded_context(view)
 
     workload = view.fields.workload
     requests = workload.running_requests
@@ -160,7 +163,22 @@ def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
     )
     message = f"SGLang cannot run this plan: {obstacle}."
     warning = PlanWarning(code="server-does-not-start", field="", message=message)
-    return Shortfall("The server does not start", reason, warning, is_of_memory=False)
+    return Shortfall("The server does not start", reason, warning, note="does not start")
+
+
+def _exceeded_context(view: View) -> Shortfall | None:
+    """Return that the requests are longer than the model accepts, if that is known."""
+    longest = view.model.longest_context
+    if longest is None and (model := catalog_model(view)):
+        longest = longest_context(model)
+    context = view.fields.workload.context or 0
+    if longest is None or context <= longest:
+        return None
+
+    reason = f"they have {context:,} tokens, but the model accepts at most {longest:,}"
+    message = f"SGLang refuses a request of more than `model.longest_context: {longest}` tokens."
+    warning = PlanWarning(code="context-exceeds-model", field="workload.context", message=message)
+    return Shortfall("The requests are too long", reason, warning, note="refuses the requests")
 
 
 def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall:

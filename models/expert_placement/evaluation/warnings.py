@@ -91,6 +91,11 @@ WARNINGS = {
         "4,096 requests of 4,096 tokens for DeepSeek-V3 on 16 H100",
         "Use more GPUs or fewer slots, or set `model.bytes_per_cached_value: 1`.",
     ),
+    "context-exceeds-model": (
+        "A request is longer than the model accepts.",
+        "requests of 65,536 tokens for Qwen3-30B-A3B",
+        "Lower `workload.context`, or set `model.longest_context` if the server extends it.",
+    ),
     "requests-unchecked": (
         "The capacity of the KV cache is unknown, so the requests may not fit.",
         "`workload.requests` for a model with linear attention",

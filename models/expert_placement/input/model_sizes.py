@@ -46,6 +46,17 @@ def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, A
     }
 
 
+def longest_context(model: Transformer) -> int | None:
+    """Return the tokens of the longest request, as SGLang derives them from a `config.json`."""
+    length = model.settings.context_length
+    scaling = model.settings.rope_scaling
+
+    # A scaling that states no original context extends the model's own.
+    if length and scaling and scaling.original_context is None:
+        return int(scaling.factor * length)
+    return length
+
+
 def named_family(name: object) -> Family | None:
     """Return the family of a name as the user wrote it; `None` if it is unknown."""
     keys = names.matches(name, model_catalog())

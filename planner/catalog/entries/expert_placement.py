@@ -35,6 +35,7 @@ PROBLEM = Problem(
         "experts-exceed-memory": "exceeds the memory",
         "server-does-not-start": "does not start",
         "load-exceeds-memory": "holds too few requests",
+        "context-exceeds-model": "refuses its requests",
         "requests-unchecked": "may not hold its requests",
     },
     fatal_shortfalls=("experts-exceed-memory", "server-does-not-start"),

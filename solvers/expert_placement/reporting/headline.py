@@ -85,8 +85,8 @@ def _completed(
 
     # `topology.gpu_memory` is not a constraint, so a feasible plan may exceed it.
     if shortfall := shortfall_of(server):
-        note, remark = "does not start", "The table assumes an engine that runs this plan."
-        if shortfall.is_of_memory:
+        note, remark = shortfall.note, "The table assumes an engine that runs this plan."
+        if note is None:
             note = "lacks memory"
             remark = f"The table assumes enough memory. {memory_fix(view)}."
         return replace(
