@@ -112,8 +112,8 @@ def test_time_and_buffers_of_a_chunked_loss_match_the_hand_calculation():
     loss = 2 * 240 * 8 / 500 + (17 * 240 + 8 * 5 * 80) / 100
     assert output.forward == approx(loss + 0.375 + 3.7)
     assert output.backward == approx(2 * loss + ALL_REDUCE + 3.7 + 6.9)
-    assert output.buffers == 9 * 240 / 8 + 4 * 80
-    assert priced(**TITAN, sharding="optimizer", loss_chunks=9).output.buffers == 9 * 240 / 3
+    assert output.buffers == 4 * 240 / 8 + 4 * 80
+    assert priced(**TITAN, sharding="optimizer", loss_chunks=9).output.buffers == 4 * 240 / 3
 
 
 def test_a_torchtitan_pipeline_reduces_after_its_last_pass():

@@ -1,11 +1,15 @@
 """The layers of exported models keep the bytes that we count for their backward pass."""
 
+import json
 import sys
 from pathlib import Path
 
 import pytest
 from layer_traces import traced
 from traced_bytes import PEAKS, TRACED, megatron, torchtitan
+
+from planner.models.costs.layout import LOSS_CHUNKS
+from planner.models.costs.loss import COMPILED_LOGIT_BYTES
 
 pytestmark = pytest.mark.skipif(
     not Path(sys.prefix, "off_path", "transformer_engine").exists(),
@@ -61,3 +65,21 @@ def test_all_further_peaks(run_worker, tmp_path):
 @pytest.mark.parametrize("first", range(0, len(FURTHER), CASES_PER_WORKER))
 def test_all_further_layers(first, run_worker, tmp_path):
     assert_as_counted(FURTHER[first : first + CASES_PER_WORKER], run_worker, tmp_path)
+
+
+def test_the_loss_of_torchtitan(run_worker, tmp_path):
+    chunks = {
+        torchtitan("llama-3-8b"): 1,
+        torchtitan("llama-3-8b", tensor=2): 1,
+        torchtitan("qwen3-30b", "full"): LOSS_CHUNKS,
+    }
+    inputs = {case: case.export(tmp_path) for case in chunks}
+    for path in inputs.values():
+        # With so many tokens, the output layer's weights do not count.
+        path.write_text(json.dumps(json.loads(path.read_text()) | {"tokens": 8192}))
+    run_worker("torchtitan_loss_memory.py", *inputs.values())
+
+    for case, path in inputs.items():
+        report = json.loads(Path(f"{path}.report").read_text())
+        expected = pytest.approx(COMPILED_LOGIT_BYTES / chunks[case], rel=0.03)
+        assert report == {"bytes_per_logit": expected}, case

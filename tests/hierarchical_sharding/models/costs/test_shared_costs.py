@@ -5,7 +5,6 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.models.descriptions.shipped import shipped_table
 from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
@@ -171,9 +170,7 @@ def test_an_architecture_has_two_embeddings_unless_they_are_tied(build, name, is
 
 def test_torchtitan_chunks_the_loss_when_it_recomputes():
     """The inputs of 32 layers, one layer less its input, and an eighth of the logits."""
-    constants = shipped_table()
-    factor = constants["frameworks"]["torchtitan"]["factors"].get("logit_memory", 1)
-    logits = factor * constants["common"]["logit_memory"] * 128_256
+    logits = 4 * 128_256  # As traced in TorchTitan 0.5.
     layer = 2 * (4 * 4096 + 6144 + 4096 + 3 * 14_336)
     for chunks, divisor in ((None, 8), (1, 1)):
         recomputed = llama(framework="torchtitan", loss_chunks=chunks).view.schedules[-1]
