@@ -19,7 +19,7 @@ UNTIED = ["llama-3-8b", "llama-2-7b", "llama-2-13b", "llama-3-70b", "qwen3-14b",
 UNTIED += ["pythia-1.4b", "mixtral-8x7b"]
 OTHER_TIME = {10, 19}
 """Seeds with a tied table, whose collectives in the chunked loss only `train` counts."""
-OTHER_BUFFERS = {25}
+OTHER_BUFFERS = {19, 25}
 """Seeds for which only sharding adds FSDP2's gradient of a large table to the activations."""
 
 

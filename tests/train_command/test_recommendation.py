@@ -246,7 +246,8 @@ def test_the_search_chooses_the_chunks_of_the_loss(model, gpus, batch, sequence,
     }
     assert summary.result.plan.loss_chunks == best
     assert summary.result.value == min(x.value for x in fixed.values() if x.has_plan)
-    assert ("chunked loss" in str(summary).partition("ranking")[0]) == (best > 1)
+    text = " ".join(str(summary).partition("ranking")[0].split())
+    assert ("chunked loss" in text) == (best > 1)
 
 
 @pytest.mark.exhaustive

@@ -54,8 +54,10 @@ def test_the_chunked_loss_fits_a_long_sequence():
         pl.evaluate(instance, plan, overrides=changes).metrics["peak_memory"]
         for changes in ([], ["training.loss_chunks=1"])
     )
-    assert chunked == pytest.approx(28e9, rel=0.05)
-    assert whole > 100e9
+    assert chunked == pytest.approx(22e9, rel=0.05)
+
+    # Eight chunks save 7/8 of 4 bytes per logit, but sum the table's gradient in 32 bits.
+    assert whole - chunked == pytest.approx(151_936 * (7 / 8 * 4 * 65_536 - 4 * 1024))
 
 
 @pytest.mark.parametrize(
