@@ -28,7 +28,7 @@ FLAVORS = {
     "qwen3-14b": Flavor("qwen3", "14B", 40_960),
     "qwen3-32b": Flavor("qwen3", "32B", 40_960),
     "qwen3-30b": Flavor("qwen3", "30B-A3B", 40_960),
-    "qwen3-235b-2507": Flavor("qwen3", "235B-A22B", 40_960),
+    "qwen3-235b": Flavor("qwen3", "235B-A22B", 40_960),
     "deepseek-v3": Flavor("deepseek_v3", "671B", 16_384),
     "gpt-oss-20b": Flavor("gpt_oss", "20b", 131_072),
     "gpt-oss-120b": Flavor("gpt_oss", "120b", 131_072),
