@@ -130,7 +130,13 @@ def trainer_report(arguments):
     arguments.push_to_hub = False
     arguments.use_liger_kernel = False  # Its kernels need a GPU.
     model = transformers.Qwen2ForCausalLM(TINY)
-    trainer = Trainer(model, arguments)
+
+    # Accelerate 1.11 asks for the GPU on which FSDP will receive the first rank's weights.
+    with (
+        patch("accelerate.utils.dataclasses.is_cuda_available", lambda: True, create=True),
+        patch("torch.cuda.current_device", lambda: 0),
+    ):
+        trainer = Trainer(model, arguments)
 
     backend = "fsdp" if trainer.is_fsdp_enabled else "ddp"
     offloaded = []
