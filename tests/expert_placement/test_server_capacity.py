@@ -77,6 +77,12 @@ def test_a_described_model_has_its_own_longest_context(settings, longest):
         assert (shortfall_of(server_of(pl.load(data).view)) is None) == is_accepted
 
 
+def test_a_model_without_settings_has_the_longest_context_of_its_name():
+    data = question("qwen3-30b", context=40_961, requests=1)
+    data["model"] = {"base": "qwen3-30b", "settings": None}
+    assert shortfall_of(server_of(pl.load(data).view)).warning.code == "context-exceeds-model"
+
+
 def test_an_overloaded_server_halves_its_batches():
     assert server("qwen3-235b", context=4096, requests=66).capacity == 70
     overloaded = server("qwen3-235b", context=4096, requests=128)

@@ -48,6 +48,9 @@ def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, A
 
 def longest_context(model: Transformer) -> int | None:
     """Return the tokens of the longest request, as SGLang derives them from a `config.json`."""
+    if model.settings is None:
+        return None
+
     length = model.settings.context_length
     scaling = model.settings.rope_scaling
 
