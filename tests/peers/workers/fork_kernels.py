@@ -70,6 +70,9 @@ def provide_cuda():
     )
     torch.distributed.new_group = lambda ranks, **_: new_group(ranks)
 
+    # In a CUDA build of PyTorch, this check would ask the driver for the reported GPUs.
+    torch.optim.Optimizer._accelerator_graph_capture_health_check = lambda _: None
+
 
 class OnCpu(torch.overrides.TorchFunctionMode):
     """Puts on the CPU what is asked for on the GPU."""
