@@ -33,7 +33,7 @@ FORMAT = Format(
     options=OPTIONS,
     target=Target(
         program="Megatron-DeepSpeed",
-        loaded_in=("Megatron-DeepSpeed 6acc370a", "DeepSpeed 0.20.3"),
+        loaded_in=("Megatron-DeepSpeed 6acc370a", "DeepSpeed 0.20.4", "PyTorch 2.15.0"),
         test="test_forks.py::test_random_plans_train_like_one_rank",
         note="Tiny models train on CPU ranks. The later 4efb479d stops on RoPE.",
     ),

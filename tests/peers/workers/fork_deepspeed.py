@@ -17,7 +17,7 @@ deepspeed.ops.__compatible_ops__["deepspeed_shm_comm"] = False
 deepspeed.get_accelerator().is_fp16_supported = lambda: True
 fork_kernels.provide_flash_attention()
 sys.modules["megatron.model.vision.knn_monitor"] = MagicMock()  # It imports torchvision.
-# The fork imports what DeepSpeed 0.20.3 has dropped, but calls it only if asked to.
+# The fork imports what DeepSpeed 0.20.4 has dropped, but calls it only if asked to.
 sys.modules["deepspeed.compression.compress"] = MagicMock()
 sys.path.insert(0, os.environ["MEGATRON_DEEPSPEED"])
 
