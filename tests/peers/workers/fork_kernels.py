@@ -4,6 +4,7 @@ Import this before a fork. It leaves their arguments, groups, models and schedul
 """
 
 import sys
+from contextlib import nullcontext
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 from unittest.mock import MagicMock
@@ -61,6 +62,7 @@ def provide_cuda():
     cuda.get_rng_state = cuda.random.get_rng_state = lambda *_, **__: torch.get_rng_state()
     cuda.synchronize = cuda.set_device = cuda.manual_seed = lambda *_: None
     cuda.is_current_stream_capturing = lambda: False
+    cuda.stream = lambda _: nullcontext()
     cuda.FloatTensor, cuda.LongTensor = torch.FloatTensor, torch.LongTensor
     cuda.IntTensor, cuda.Stream, cuda.current_stream = torch.IntTensor, MagicMock(), MagicMock()
     torch.Tensor.cuda = lambda tensor, *_, **__: tensor
