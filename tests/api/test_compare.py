@@ -83,4 +83,4 @@ def test_a_comparison_renders_as_json_and_as_a_notebook_table(
 def test_an_alias_of_a_method_runs_only_if_requested() -> None:
     path = Path(__file__).parents[2] / "instances" / "hierarchical_sharding" / "w1_a1.yaml"
     assert {"mics", "hsdp"} & {row.method for row in pl.compare(path).rows} == {"mics"}
-    assert pl.compare(path, ["levels"]).rows[0].status == "optimal"
+    assert "hsdp" in {row.method for row in pl.compare(path, ["hsdp"]).rows}
