@@ -41,7 +41,8 @@ def planner_commands(text):
     for line in text.replace("\\\n", " ").splitlines():
         expected = re.search(r"# exit (\d+)", line)
         for command in line.split(" && "):
-            program, *arguments = shlex.split(command, comments=True) or [""]
+            inner = command.removeprefix(".uv/bin/uv run -q ")
+            program, *arguments = shlex.split(inner, comments=True) or [""]
             if Path(program).name == "planner":
                 yield arguments, int(expected[1]) if expected else 0
 
