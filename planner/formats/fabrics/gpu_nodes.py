@@ -28,11 +28,11 @@ from planner.models.topologies.fabrics.servers import usual_ports
 MOST_POOLS = 16
 
 SERVICE_NAME = re.compile(
-    r"stor|login|master|frontend|admin|mgmt|ufm|weka|gpfs|lustre|beegfs|ceph"
-    r"|(?<![a-z])(oss|mds|nfs|nsd|ddn|vast|head|gw)(?![a-z])",
+    r"stor|login|master|frontend|admin|mgmt|ufm|weka|gpfs|lustre|beegfs|ceph|firewall"
+    r"|(?<![a-z])(oss|mds|nfs|nsd|ddn|vast|head|gw|fw)(?![a-z])",
     re.IGNORECASE,
 )
-"""Names that suggest a storage, login or management node, such as `storage01` or `oss-3`.
+"""Names that suggest a storage, login or management node or a firewall, such as `oss-3`.
 
 The short words must stand alone, so that `crossbar1` does not match `oss`.
 """

@@ -215,6 +215,14 @@ def test_servers_on_several_networks_do_not_become_switches(spines, further_cabl
     assert is_import_of(imported(write_sheet(cables, tmp_path, "Ethernet1/{k}")), cables)
 
 
+@pytest.mark.parametrize("name", ["fw{}", "dc1-firewall-{}"])
+def test_firewalls_on_spines_are_neither_switches_nor_the_only_servers(name, tmp_path):
+    fabric = clos(UNKNOWN, pods=1, rails=8, spines=4, servers=6)
+    firewalls = [(name.format(n), spine) for n in (1, 2) for spine in ("sp1", "sp2")]
+    cables = fabric + firewalls
+    assert is_import_of(imported(write_sheet(cables, tmp_path, "Ethernet1/{k}")), cables)
+
+
 def test_servers_on_two_planes_do_not_join_them(tmp_path):
     plane = [*clos(UNKNOWN, pods=1, rails=4, servers=6), ("cpu1", "lf1"), ("cpu1", "lf2")]
     cables = in_two_planes(plane)
