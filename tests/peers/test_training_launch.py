@@ -10,7 +10,6 @@ import math
 import random
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 import yaml
@@ -30,7 +29,6 @@ import planner as pl
 from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.frameworks.torchtitan.flavors import FLAVORS
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.input import frameworks
 from planner.models.heterogeneous_training.plan import chunk_layers
 from planner.results.instance import reload_instance
 
@@ -264,13 +262,14 @@ TINY = {
 TINY_EXPERTS = TINY | {"experts": 4, "experts_per_token": 2, "shared_feed_forward": 64}
 
 
+def with_any_shard_group(instance):
+    return instance | {"search": instance["search"] | {"shard_group": list(range(1, 25))}}
+
+
 @needs("torchtitan", "0.5")
-def test_torchtitan_builds_exactly_the_shards_that_we_allow(run_worker, tmp_path, monkeypatch):
-    monkeypatch.setattr(
-        "planner.formats.heterogeneous_training.torchtitan.recipe_obstacles", lambda *_: ()
-    )
-    draw, allowed = random.Random(0), {}
-    while len(allowed) < 40:
+def test_torchtitan_builds_the_uneven_shards_that_we_allow(run_worker, tmp_path):
+    draw, paths = random.Random(0), []
+    while len(paths) < 20:
         model = TINY | {"hidden": draw.choice([64, 96]), "feed_forward": draw.choice([72, 96, 128])}
         if is_sparse := draw.random() < 0.7:
             model |= {"experts": draw.choice([4, 8]), "experts_per_token": 2}
@@ -284,17 +283,23 @@ def test_torchtitan_builds_exactly_the_shards_that_we_allow(run_worker, tmp_path
             sharding=draw.choice(["none", "optimizer", "gradients", "parameters"]),
             shard_group=draw.choice([None, None, 2]),
         )
-        training = {"framework": "torchtitan", "global_batch": 48}
-        with patch(f"{frameworks.__name__}.even_shard_rules", return_value=()):
-            result = pl.evaluate(job(model, **training), plan)
-        is_allowed = not pl.evaluate(job(model, **training), plan).violations
-        if not result.violations and is_allowed == len(allowed) % 2:  # Half of each kind.
-            (path,) = pl.export(result, "torchtitan", tmp_path / f"plan{len(allowed)}.py")
-            allowed[path] = is_allowed
-    run_worker("torchtitan_launch.py", *allowed)
-    for path, is_allowed in allowed.items():
-        error = json.loads(Path(f"{path}.report").read_text()).get("error", "")
-        assert not error if is_allowed else "uneven sharding" in error, path
+        instance = with_any_shard_group(job(model, framework="torchtitan", global_batch=48))
+        result = pl.evaluate(instance, plan)
+        if not result.violations:
+            paths += pl.export(result, "torchtitan", tmp_path / f"plan{len(paths)}.py")
+    assert len(reports(run_worker, "torchtitan_launch.py", paths)) == len(paths)
+
+
+@needs("torchtitan", "0.5")
+def test_torchtitan_trains_with_uneven_shards(run_worker, tmp_path):
+    """Three shards divide no width of these models, and are more than the two experts."""
+    paths = []
+    for number, model in enumerate([TINY, TINY_EXPERTS | {"experts": 2, "experts_per_token": 1}]):
+        instance = with_any_shard_group(job(model, global_batch=6, framework="torchtitan"))
+        result = pl.evaluate(instance, pipeline([4], data=3, sharding="parameters"))
+        paths += pl.export(result, "torchtitan", tmp_path / f"tiny{number}.py")
+    for report in reports(run_worker, "torchtitan_steps.py", paths):
+        assert report["losses"][-1] < report["losses"][0]
 
 
 @needs("megatron-core", "0.21")

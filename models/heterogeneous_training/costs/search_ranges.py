@@ -43,13 +43,12 @@ class Ranges:
         """For hybrid sharding (HSDP), the numbers of replicas that may shard one copy."""
         domains = (view.clusters[index].gpus_per_domain for index in view.nonempty_clusters)
         self._smallest_domain = min(domains, default=1)
-        self._needs_even_shards = Layout(recipe=view.training).follows_torchtitan
+        self._follows_torchtitan = Layout(recipe=view.training).follows_torchtitan
         self._min_tensor = tensors[0] if "tensor" in search.per_stage else None
         """The smallest TP degree, if each stage chooses its own."""
 
         # TorchTitan can compute the loss in chunks. Their number is searched unless it is given.
-        has_chunks = Layout(recipe=view.training).follows_torchtitan
-        chooses_chunks = has_chunks and view.training.loss_chunks is None
+        chooses_chunks = self._follows_torchtitan and view.training.loss_chunks is None
         self.loss_chunks: list[int | None] = [1, LOSS_CHUNKS] if chooses_chunks else [None]
         """The numbers of chunks in which the loss may be computed; `None` leaves it to `training`.
         More chunks save the memory of the logits, but gather the output layer more often."""
@@ -65,10 +64,10 @@ class Ranges:
         if self._search.shard_group is not None:
             return True
 
-        # Even shards must divide the model's widths, which a domain of 6 or 72 GPUs rarely does.
-        # Such a domain need not be filled.
+        # The groups are powers of two, so none fills a domain of 6 or 72 GPUs exactly. TorchTitan
+        # always shards, and therefore also gets the smaller groups.
         is_domain_irregular = self._smallest_domain.bit_count() > 1  # Not a power of two.
-        if self._needs_even_shards and is_domain_irregular:
+        if self._follows_torchtitan and is_domain_irregular:
             return True
 
         # If each stage chooses its own TP degree, the group must fill a domain at the smallest.

@@ -22,10 +22,7 @@ from planner.models.heterogeneous_training.input.framework_rules.megatron import
     megatron_hybrid_rules,
     megatron_rules,
 )
-from planner.models.heterogeneous_training.input.framework_rules.torchtitan import (
-    even_shard_rules,
-    torchtitan_rules,
-)
+from planner.models.heterogeneous_training.input.framework_rules.torchtitan import torchtitan_rules
 from planner.models.heterogeneous_training.input.framework_rules.trainer import trainer_rules
 
 _SHARDINGS: dict[Framework, tuple[Sharding, ...]] = {
@@ -55,13 +52,6 @@ def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[
     `micro_batch`, may be integer arrays of one shape. `pipeline` and `interleave` matter only in
     whether they exceed 1.
     """
-    yield from rules_of_all_versions(model, sequence, layout)
-    if layout.follows_torchtitan:  # Versions before 0.4 allow uneven shards.
-        yield from even_shard_rules(model, layout)
-
-
-def rules_of_all_versions(model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
-    """Yield those of the `broken_rules` that hold whichever version of the framework is used."""
     yield from general_rules(model, sequence, layout)
 
     if layout.framework == "megatron":

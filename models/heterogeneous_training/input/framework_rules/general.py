@@ -35,7 +35,7 @@ def general_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator
     yield from _sharding_rules(layout)
 
 
-def feed_forward_widths(model: Transformer) -> dict[str, int | None]:
+def _feed_forward_widths(model: Transformer) -> dict[str, int | None]:
     """Return the widths of the dense MLP and of the shared experts, if the model has them."""
     widths: dict[str, int | None] = {}
     if model.feed_forward_layers:
@@ -50,7 +50,7 @@ def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     tensor = layout.tensor
     counts = {
         "the attention heads": model.heads,
-        **feed_forward_widths(model),
+        **_feed_forward_widths(model),
         "the heads of Mamba-2": model.mamba_heads if model.mamba_layers else None,
         "the key heads of linear attention": model.linear_key_heads,
         "the value heads of linear attention": model.linear_value_heads,

@@ -7,10 +7,7 @@ from collections.abc import Iterator
 
 from planner.models.costs.layout import Layout
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.input.framework_rules.general import (
-    Rule,
-    feed_forward_widths,
-)
+from planner.models.heterogeneous_training.input.framework_rules.general import Rule
 
 
 def torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
@@ -43,29 +40,3 @@ def torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         if layout.sharding == "none":
             text = "in TorchTitan, EP above TP needs FSDP"
             yield Rule(layout.expert > layout.tensor, "search.sharding", text)
-
-
-def even_shard_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
-    """Yield the rules that the weights of TorchTitan 0.5 divide into equal shards.
-
-    FSDP pads only the first dimension of a weight. TorchTitan stacks the gate and up projections,
-    or the experts, along that dimension and shards along another, which must thus divide evenly.
-    """
-    if layout.sharding == "none":
-        return
-
-    field = "search.shard_group"
-    gpus = layout.shards * layout.tensor
-    for name, width in feed_forward_widths(model).items():
-        if width:
-            text = f"in TorchTitan, shard group x TP must divide {name} ({width})"
-            yield Rule(width % gpus != 0, field, text)
-
-    if model.experts and model.moe_layers:
-        for width in (model.effective_expert_feed_forward, model.hidden):
-            yield Rule(
-                (gpus > model.experts) & (width * layout.expert % gpus != 0),
-                field,
-                "in TorchTitan with more shards than experts, shard group x TP / EP must divide "
-                f"each dimension of an expert ({width})",
-            )

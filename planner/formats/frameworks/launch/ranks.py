@@ -212,12 +212,12 @@ class Launch:
 
     def broken_rules(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
         """Yield the rules of a framework that the model breaks in a layout."""
-        from planner.models.heterogeneous_training.input.frameworks import rules_of_all_versions
+        from planner.models.heterogeneous_training.input.frameworks import broken_rules
 
         if self.model is None or self.sequence is None:
             return
         in_framework = layout.with_recipe(framework=framework)
-        for rule in rules_of_all_versions(self.model, self.sequence, in_framework):
+        for rule in broken_rules(self.model, self.sequence, in_framework):
             if rule.is_broken:
                 what = f"a layout that conflicts with `{rule.field}` ({rule.text})"
                 yield Obstacle(what, (f"training.framework={framework}",))

@@ -26,28 +26,10 @@ def recipe_obstacles(job: TorchTitanJob, model: "Transformer", sequence: int) ->
     layout = job.layout
     yield from job.obstacles()
     yield from model_obstacles(model, sequence)
-    yield from _shard_obstacles(layout, model)
     yield from _precision_obstacles(job, model)
     if layout.recipe.cuda_graphs == "full" and layout.expert > 1:
         what = "CUDA graphs with expert parallelism, unless tokens may be dropped"
         yield Obstacle(what, ("training.cuda_graphs=none",))
-
-
-def _shard_obstacles(layout: "Layout", model: "Transformer") -> Iterator[Obstacle]:
-    """Yield an obstacle for the first weight that FSDP cannot divide into equal shards."""
-    from planner.models.heterogeneous_training.input.framework_rules.torchtitan import (
-        even_shard_rules,
-    )
-
-    broken_rule = next((rule for rule in even_shard_rules(model, layout) if rule.is_broken), None)
-    if broken_rule is None:
-        return
-
-    # A new solve for TorchTitan keeps the shards even, unless `as_exported` is off.
-    changes = ["training.framework=torchtitan"]
-    if layout.recipe.as_exported is False:
-        changes.append("training.as_exported=true")
-    yield Obstacle(f"uneven shards ({broken_rule.text})", tuple(changes))
 
 
 def _precision_obstacles(job: TorchTitanJob, model: "Transformer") -> Iterator[Obstacle]:
