@@ -93,7 +93,8 @@ def test_a_layer_is_gathered_together_with_its_experts():
 def test_the_peak_is_just_above_a_trace(trace):
     instance = trace.instance()
     peak = pl.evaluate(instance, trace.plan(instance)).metrics["memory"]
-    assert 1 <= peak / GIB / trace.gib <= 1.08
+    for traced in (trace.gib, trace.gib_in_2_16 or trace.gib):
+        assert 1 <= peak / GIB / traced <= 1.08
 
 
 def test_a_model_with_a_soft_cap_has_the_masks_of_sdpa_unless_it_runs_eager_attention():
