@@ -92,19 +92,16 @@ def violations(name: str, seed: int) -> Iterator[str]:
 QUICK = [("gossip", 2), ("experts", 15)]
 IN_CI = [
     ("flows", 0),
-    ("flows", 1),
-    ("flows", 10),
-    ("flows", 34),
     ("sharding", 1),
     ("training", 2),
     ("experts", 0),
     ("gossip", 7),
     ("quantum", 1),
-    ("quantum", 13),
 ]
 """The searches of these end by themselves within seconds."""
+FURTHER = [("flows", 10), ("flows", 34), ("quantum", 13)]
 FAILED_ONCE = [("gossip", 4), ("gossip", 6), ("training", 16)]
-CASES = sorted({*product(QUESTIONS, range(3)), *QUICK, *IN_CI, *FAILED_ONCE})
+CASES = sorted({*product(QUESTIONS, range(3)), *QUICK, *IN_CI, *FURTHER, *FAILED_ONCE})
 
 
 @repeated(

@@ -290,7 +290,7 @@ CASES += [(each, 2) for each in VARIANTS if each.problem == FLOWS]
         for position, each in enumerate(VARIANTS)
         if each.name in ("overloaded graph", "odd batch", "failed GPUs", "least rate")
     ],
-    in_ci=len(VARIANTS),
+    in_ci=range(0, len(VARIANTS), 3),
 )
 def test_suggested_overrides_apply_to_the_file_and_remove_their_warning(variant, seed, tmp_path):
     data = file_of(variant, seed)

@@ -65,7 +65,7 @@ def test_ortools_and_highs_agree_without_a_start(problem, count):
             assert left - margin <= ortools.duals[row] <= right + margin
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("problem", "options", "solver"),
     [

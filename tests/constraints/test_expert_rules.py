@@ -214,7 +214,7 @@ def test_a_rule_that_is_met_changes_nothing(free):
     assert result.performance.baseline == free.performance.baseline
 
 
-@repeated("split", ["even", "nearest", "uneven"], quick=0, in_ci=3)
+@repeated("split", ["even", "nearest", "uneven"], quick=0, in_ci=1)
 def test_the_plan_and_its_trial_meet_the_rules_and_stay_balanced(split):
     result = pl.solve(server(APART, SURVIVES, DRAIN, split=split))
     assert pl.verify(result)

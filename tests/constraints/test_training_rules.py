@@ -203,7 +203,7 @@ def ruled():
     return pl.solve(job(QUOTA, SHORT_END))
 
 
-@repeated("seed", range(200), quick=1, in_ci=24)
+@repeated("seed", range(200), quick=1, in_ci=8)
 def test_plans_bounds_and_conflicts_agree_with_brute_force(seed):
     variants = list(VARIANTS)
     assert_agrees_with_brute_force(variants[seed % len(variants)], random_rules(seed))

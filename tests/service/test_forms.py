@@ -102,7 +102,7 @@ def test_every_value_changes_the_instance_or_gets_one_error_at_its_field(problem
             assert errors == [(TRAINING, label)], value  # Such as AMD beside NVIDIA GPUs.
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 @pytest.mark.parametrize("problem", [FLOWS, GOSSIP, QUANTUM])
 def test_every_combination_of_form_options_loads_and_shows_no_unused_field(problem):
     fields = forms()[problem]
@@ -151,7 +151,7 @@ def test_form_fields_become_study_axes_and_interdependent_ones_share_an_axis():
     assert study.axes["network, workers"][:2] == ["Ring, 4", "Ring, 5"]
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 @pytest.mark.parametrize("problem", forms())
 def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem):
     fields = fields_of(problem)
@@ -341,7 +341,7 @@ def test_a_decoding_server_has_the_pass_of_its_requests(model, cluster):
     assert asked(EXPERTS, values) == in_a_file(EXPERTS, workload__tokens_per_pass=None, **common)
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_every_model_and_cluster_of_a_form_gives_the_instance_of_a_file():
     fields = [(SHARDING, "Model"), (SHARDING, "Cluster"), (EXPERTS, "Model"), (EXPERTS, "Cluster")]
     for problem, label in fields:

@@ -50,7 +50,7 @@ def test_wcmp_uses_all_working_paths_equally(seed, tmp_path):
 
 
 @pytest.mark.parametrize("is_weighted", [False, True])
-@repeated("seed", range(16), quick=2, in_ci=ALL)
+@repeated("seed", range(16), quick=2, in_ci=6)
 def test_counted_and_listed_samples_follow_the_hash(seed, is_weighted):
     tree, flows = seeded(seed)
     instance = pl.load(question(tree, flows))

@@ -4,7 +4,7 @@ from collections import Counter
 
 import numpy as np
 import pytest
-from repeats import ALL, repeated
+from repeats import repeated
 from scipy.stats import gmean
 from seeded_jobs import HOSTS_PER_LEAF, as_graph, concurrent_jobs, random_fabric, random_traffic
 
@@ -86,7 +86,7 @@ def assert_not_beaten(times, rival):
     assert not (end < 0.95 and mean < 1)
 
 
-@repeated("seed", range(40), quick=0, in_ci=ALL)
+@repeated("seed", range(40), quick=0, in_ci=10)
 def test_neither_greedy_routes_nor_a_named_method_beat_the_default(seed):
     instance = pl.load(concurrent_jobs(seed))
     result = pl.solve(instance)

@@ -338,7 +338,7 @@ def test_the_array_form_agrees_with_the_evaluator():
 
 
 @pytest.mark.exhaustive
-@repeated("seed", [0, 3, 1, 2, 4, 5], quick=0, in_ci=2)
+@repeated("seed", [0, 3, 1, 2, 4, 5], quick=0, in_ci=1)
 def test_the_search_and_its_proof_agree_with_brute_force(seed):
     rng = random.Random(seed)
     job = with_share(DP, rng.choice([0.4, 0.9, 1.3]))

@@ -29,7 +29,7 @@ def job(model, batch, ethernet, **rooms):
     }
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 def test_the_search_selects_the_best_two_of_four_pools():
     data = job(
         "llama-3.1-8b",

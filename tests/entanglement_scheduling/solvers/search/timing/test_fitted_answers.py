@@ -46,7 +46,7 @@ def first_timetable(instance):
     return pl.evaluate(view.instance, plan_of(view, warm_start(view)))
 
 
-@pytest.mark.exhaustive
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("override", "value"),
     [("topology.length=14 km", 30), ("topology.length=15 km", 27), ("hardware.slot=10 ms", 33)],
