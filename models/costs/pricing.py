@@ -217,7 +217,7 @@ def _with_moving_peak(
 def _layer_state(setting: Setting, widths: Widths) -> State:
     """Return the costs of the state of one layer."""
     # A GPU has dense parameters, and possibly those of routed experts and of LoRA adapters.
-    routed = setting.routed_parameters(widths) if widths.experts else None
+    routed = setting.padded_routed_parameters(widths) if widths.experts else None
     adapters = setting.adapter_parameters(widths)
     dense = setting.dense_parameters(widths)
     gathers = gathers_per_layer(widths) if setting.layout.uses_prefetch_buckets else 1.0

@@ -79,3 +79,25 @@ class Setting(NamedTuple):
         if widths.experts is None:
             return 0.0
         return widths.experts.total * widths.experts.parameters / self.layout.expert_gpus
+
+    def padded_routed_parameters(self, widths: Widths) -> Values:
+        """Return `routed_parameters` with the padding that fills TorchTitan's uneven shards.
+
+        FSDP2 gathers and reduces the padding too, and the first GPU holds a whole shard.
+        """
+        layout = self.layout
+        experts = widths.experts
+        parameters = self.routed_parameters(widths)
+        if experts is None or not layout.follows_torchtitan or not layout.zero_stage:
+            return parameters
+
+        shards = layout.shards * layout.tensor / layout.expert_gpus
+        local_experts = experts.total / layout.expert
+
+        def growth(size: Values) -> Values:
+            return np.ceil(size / shards) * shards / size
+
+        # With more shards than experts, TorchTitan divides the rows of each matrix instead.
+        down_share = experts.width * experts.token / experts.parameters
+        by_rows = down_share * growth(experts.token) + (1 - down_share) * growth(experts.width)
+        return parameters * np.where(shards > local_experts, by_rows, growth(local_experts))

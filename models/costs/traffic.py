@@ -135,7 +135,7 @@ def stage_traffic(
     for kind_index in kind_indices:
         kind = widths.kinds[kind_index]
         dense["layer"] += setting.dense_parameters(kind)
-        routed += setting.routed_parameters(kind)
+        routed += setting.padded_routed_parameters(kind)
         adapters["layer"] += setting.adapter_parameters(kind)
 
         # `sent_in_passes` extends the bytes of the forward pass to both passes and recomputation.

@@ -291,6 +291,27 @@ def test_torchtitan_builds_the_uneven_shards_that_we_allow(run_worker, tmp_path)
 
 
 @needs("torchtitan", "0.5")
+def test_torchtitans_first_gpu_holds_the_padded_experts_that_we_price(run_worker, tmp_path):
+    paths, priced = [], []
+    for model, layers, degrees in [
+        ("qwen3-30b", 48, {"data": 96, "expert": 8}),
+        ("qwen3-30b", 48, {"data": 72}),
+        ("qwen3-30b", 48, {"data": 24, "tensor": 2, "expert": 4}),
+        ("qwen3-30b", 48, {"data": 512}),
+        ("gpt-oss-20b", 24, {"data": 24, "expert": 2}),
+    ]:
+        instance = job(model, framework="torchtitan", global_batch=4608)
+        instance["search"] = {"sharding": ["parameters"]}
+        result = pl.evaluate(instance, pipeline([layers], sharding="parameters", **degrees))
+        paths += pl.export(result, "torchtitan", tmp_path / f"plan{len(paths)}.py")
+        priced.append(result.metrics["memory_weights"] / 4)
+
+    built = reports(run_worker, "torchtitan_launch.py", paths)
+    held = [report["stages"][0][0]["held"] for report in built]
+    assert priced == pytest.approx(held, rel=0.01)
+
+
+@needs("torchtitan", "0.5")
 def test_torchtitan_trains_with_uneven_shards(run_worker, tmp_path):
     """Three shards divide no width of these models, and are more than the two experts."""
     paths = []

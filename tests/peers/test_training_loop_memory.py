@@ -85,4 +85,4 @@ def test_a_recorded_trace_of_fsdp2_repeats(run_worker, tmp_path, trace):
 
     run_worker("exported_fsdp2_memory.py", path)
     peak = int(Path(f"{path}.measured").read_text())
-    assert peak / 2**30 == pytest.approx(trace.gib_in_2_16 or trace.gib, abs=0.01)
+    assert peak / 2**30 == pytest.approx(trace.newest_gib, abs=0.01)

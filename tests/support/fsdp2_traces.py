@@ -20,6 +20,11 @@ class Trace(NamedTuple):
     gib_in_2_16: float | None = None
     """The peak with PyTorch 2.16, where it differs."""
 
+    @property
+    def newest_gib(self):
+        """The peak with the newest PyTorch."""
+        return self.gib_in_2_16 or self.gib
+
     def instance(self, **changes):
         """Return the traced job, with these further fields of `job`."""
         microbatches, size = map(int, self.schedule.partition("-")[0].split("x"))

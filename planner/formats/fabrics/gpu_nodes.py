@@ -94,7 +94,7 @@ def refuse_ambiguous_ports(fabric: Inventory, options: Options) -> None:
         server = with_several_ports[0]
         evidence = f"{quote(server)} has {len(named[server])} ports"
     elif services:
-        evidence = f"{quote(services[0])} is named like a storage, login or management node"
+        evidence = f"{quote(services[0])} is named like a server without GPUs"
     else:
         return
 

@@ -24,6 +24,31 @@ def test_shards_need_not_divide_the_widths(model, layers, degrees):
     assert not pl.evaluate(job(model, **TRAINING) | SEARCH, plan).violations
 
 
+@pytest.mark.parametrize(
+    ("model", "layers", "degrees", "held"),
+    [
+        ("qwen3-30b", 48, {"data": 96, "expert": 8}, 469_301_526),
+        ("qwen3-30b", 48, {"data": 72}, 474_610_621),
+        ("qwen3-30b", 48, {"data": 24, "tensor": 2, "expert": 4}, 712_016_598),
+        ("qwen3-30b", 48, {"data": 512}, 72_290_788),
+        ("gpt-oss-20b", 24, {"data": 24, "expert": 2}, 1_269_811_776),
+    ],
+)
+def test_the_padding_of_experts_is_priced(model, layers, degrees, held):
+    """`held` counts the 32-bit weights on the first rank of the model that TorchTitan built."""
+    instance = job(model, **TRAINING | {"global_batch": 4608}) | SEARCH
+    result = pl.evaluate(instance, pipeline([layers], sharding="parameters", **degrees))
+    assert result.metrics["memory_weights"] == pytest.approx(4 * held, rel=0.002)
+
+
+def test_megatron_pads_no_experts():
+    """Megatron-FSDP shards flat buffers."""
+    instance = job("qwen3-30b", **TRAINING | {"framework": "megatron"}) | SEARCH
+    plans = [pipeline([48], sharding="parameters", data=data, expert=8) for data in (64, 96)]
+    even, uneven = (pl.evaluate(instance, plan).metrics["memory_optimizer"] for plan in plans)
+    assert 96 * uneven == pytest.approx(64 * even)
+
+
 def test_the_recipe_shards_over_three_nodes(tmp_path):
     instance = job("llama-3-8b", nodes=3, **TRAINING) | SEARCH
     result = pl.evaluate(instance, pipeline([32], data=24, sharding="parameters"))

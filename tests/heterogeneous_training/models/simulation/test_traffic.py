@@ -54,6 +54,18 @@ def test_an_nvlink_domain_sends_as_many_tokens_as_a_node_of_its_size(dispatcher)
     assert sum(sent[a, b] for a in (0, 1) for b in (2, 3)) == pytest.approx(from_node)
 
 
+def test_torchtitan_sends_the_padding_of_experts():
+    """Three shards pad 8 experts to 9, and each GPU of a ring sends all shards but one."""
+    instance = job("mixtral-8x7b", framework="torchtitan", global_batch=96)
+    instance["clusters"][0]["gpus_per_node"] = 1
+    in_three, in_four = (
+        flows(instance, pipeline([32], data=data, micro_batch=96 // data, sharding="parameters"))
+        for data in (3, 4)
+    )
+    ratio = in_three["expert_gradients"][0, 1] / in_four["expert_gradients"][0, 1]
+    assert ratio == pytest.approx((9 * 2 / 3) / (8 * 3 / 4))
+
+
 def between_nodes(sends):
     total = Counter()
     for source, target, size in sends:

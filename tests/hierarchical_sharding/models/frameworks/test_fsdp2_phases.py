@@ -93,7 +93,7 @@ def test_a_layer_is_gathered_together_with_its_experts():
 def test_the_peak_is_just_above_a_trace(trace):
     instance = trace.instance()
     peak = pl.evaluate(instance, trace.plan(instance)).metrics["memory"]
-    for traced in (trace.gib, trace.gib_in_2_16 or trace.gib):
+    for traced in (trace.gib, trace.newest_gib):
         assert 1 <= peak / GIB / traced <= 1.08
 
 
