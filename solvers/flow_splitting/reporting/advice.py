@@ -62,7 +62,8 @@ def with_advice(
     workload_gain = ecmp_time / (plan_time or 1.0)  # The time is 0 without traffic.
 
     jobs = job_times(instance, outcome, tuning)
-    if any(job.startup for job in jobs):
+    has_job_startups = any(job.startup for job in jobs)
+    if has_job_startups:
         last_hashed = max((job.hashed or 0.0) + job.startup for job in jobs)
         workload_gain = last_hashed / max(job.planned + job.startup for job in jobs)
     if _no_job_gains(instance, jobs):
@@ -91,8 +92,12 @@ def with_advice(
     # would be wrong for it. Advise it directly instead, as also if the last job ends no sooner, or
     # if uneven flows were replayed.
     replay_favours_ecmp = summary.compared is not None or (bool(jobs) and not is_faster)
+    with_small_gain = summary
+    if has_job_startups and is_faster:  # The default wording would state the gain of the transfers.
+        reason = f"with start-up, the plan is only {gain_text(workload_gain)} faster"
+        with_small_gain = replace(summary, reason=reason)
     if (tuning.is_weighted or replay_favours_ecmp) and not is_worthwhile:
-        return _advising_ecmp(instance, plan, summary, tuning)
+        return _advising_ecmp(instance, plan, with_small_gain, tuning)
 
     # The plan pins some flows, and leaves the others to ECMP.
     if uses_ecmp(plan):
@@ -117,7 +122,7 @@ def with_advice(
     # unless the error of ECMP's sampled time could account for it.
     if instance.view.may_hash and workload_gain > 1 + MAX_ERROR:
         return replace(with_remark(summary, SMALL_GAIN), exports=["frr-policy", "nccl-env"])
-    return _advising_ecmp(instance, plan, summary, tuning)
+    return _advising_ecmp(instance, plan, with_small_gain, tuning)
 
 
 def with_static_routes_advice(

@@ -71,3 +71,30 @@ def test_the_gain_of_jobs_says_that_it_omits_a_notable_start_up():
     ecmp = result.performance.baseline.value
     assert float(hashed) == pytest.approx(ecmp * 1e6 + 20.4, rel=0.1)
     assert dict(answer_of(result).metrics)["job job0"].endswith("start-up adds 20.4 us")
+
+
+def two_all_reduces(*sizes):
+    """Return the answer for jobs of 64 H100 each; their start-up takes 0.3 to 0.5 ms."""
+    pool = {"name": "gpus", "nodes": 16, "gpu": "H100"}
+    pool["nics"] = [{"fabric": "eth", "profile": "RoCE-400", "count": 8}]
+    fabric = {"kind": "leaf_spine", "leaves": 8, "spines": 8, "link_rate": "400 Gbit/s"}
+    ring = {"operation": "all_reduce", "ranks": 64}
+    jobs = [
+        {"name": f"job{index}", "collective": ring | {"size": size, "offset": 64 * index}}
+        for index, size in enumerate(sizes)
+    ]
+    data = {"problem": "flow_splitting", "cluster": {"pools": [pool], "fabrics": {"eth": fabric}}}
+    return pl.solve(data | {"workload": {"routes": "per_target", "jobs": jobs}})
+
+
+@pytest.mark.exhaustive
+def test_advice_against_a_plan_states_the_gain_with_start_up():
+    """The transfers take 21.9 and 29.8 us, and the start-up 339 us."""
+    headline = two_all_reduces("4 MB", "4 MB").headline
+    percent = headline.partition("with start-up, the plan is only ")[2].partition(" %")[0]
+    assert float(percent) == pytest.approx(100 * (29.8 - 21.9) / (21.9 + 339), abs=0.5)
+
+
+@pytest.mark.exhaustive
+def test_the_end_with_start_up_includes_that_of_a_long_job():
+    assert "with start-up, it takes 5.90 ms" in two_all_reduces("4 MB", "1 GB").headline
