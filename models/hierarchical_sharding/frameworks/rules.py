@@ -55,14 +55,26 @@ def pads_experts(
 
 
 def is_left_to_deepspeed(view: View, vectors: DegreeVectors, plans: PlanBatch) -> Mask:
-    """Return the ZeRO-3 plans that FSDP2 is allowed to run, but cannot, since it would pad experts.
+    """Return the ZeRO-3 plans that FSDP2 is allowed to run, but for which it would pad experts.
 
     The instance has FSDP2's overlap, which these plans lack: DeepSpeed's ZeRO-3 hides nothing.
     """
     priced = view.priced_frameworks
     if "fsdp2" not in priced or "any" in (*priced, *view.frameworks):
         return np.zeros(len(plans), dtype=bool)
-    return pads_experts("fsdp2", view.layers, vectors, plans)
+
+    is_left = pads_experts("fsdp2", view.layers, vectors, plans)
+    if "deepspeed" in priced:
+        is_plain_zero3 = plans.parameters == len(vectors) - 1
+        is_left |= is_plain_zero3 & _doubles_experts(view.layers, vectors.product[-1])
+    return is_left
+
+
+def _doubles_experts(layers: Sequence[Layers], shards: int) -> bool:
+    """Return whether FSDP2's padding at least doubles the experts that it gathers and sends."""
+    shapes = [layer.stacked_shape for layer in layers if layer.stacked_shape]
+    uneven = [shape for shape in shapes if all(size % shards for size in shape)]
+    return any(shards >= 2 * experts for experts, *_ in uneven)
 
 
 def _deepspeed(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:

@@ -155,6 +155,27 @@ def test_a_secondary_copy_that_is_left_to_deepspeed_gets_no_overlap():
     assert dense["step_time"] < dense["compute_time"] + dense["communication_time"]
 
 
+@pytest.mark.parametrize(
+    ("model", "gpus", "overlaps"),
+    [("mixtral-8x7b", 48, False), ("mixtral-8x7b", 64, True), ("qwen3-30b", 72, True)],
+)
+def test_zero3_gets_no_overlap_where_fsdp2_would_double_the_experts(model, gpus, overlaps):
+    """On 48 shards, FSDP2 pads 8 experts to 48; 64 divide their width; 72 pad 128 to 144."""
+    job = {"sequence": 4096, "global_batch": 2 * gpus}
+    zero3 = pl.solve(sharding_job(model, f"H100:{gpus}", **job), "zero3").metrics
+    parts = zero3["compute_time"] + zero3["communication_time"] + zero3["optimizer_time"]
+    assert (zero3["step_time"] < 0.99 * parts) == overlaps
+
+
+def test_two_frameworks_are_no_faster_than_the_better_one():
+    instance = sharding_job("mixtral-8x7b", "H100:48", sequence=4096, global_batch=96)
+    *alone, both = (
+        pl.solve(pl.load(instance, overrides=[f"policy.frameworks=[{names}]"])).value
+        for names in ("fsdp2", "deepspeed", "fsdp2, deepspeed")
+    )
+    assert both == pytest.approx(min(alone))
+
+
 def test_padded_experts_are_priced_and_not_refused():
     """On 160 shards, 128 experts are padded to 160. PyTorch then holds 55.3 GiB of live tensors."""
     data = {"problem": "hierarchical_sharding", "model": "qwen3-235b"}
