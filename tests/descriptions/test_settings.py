@@ -335,7 +335,8 @@ def test_custom_modelling_code_is_marked_unsupported_depending_on_the_model_type
         ("Qwen3-30B-A3B-Instruct-2507", 1e7, False),
         ("Qwen3-30B-A3B-FP8", 1e6, False),
         ("meta-llama/Meta-Llama-3.1-8B-Instruct", 5e5, False),
-        ("Kimi-K2-Instruct-0905", 5e4, True),
+        ("Kimi-K2-Instruct-0905", 5e4, False),
+        ("Kimi-K2-Instruct-0711", 5e4, True),
     ],
 )
 def test_a_suffix_keeps_the_longest_known_release(name, base, is_unknown):

@@ -77,6 +77,29 @@ def test_a_described_model_has_its_own_longest_context(settings, longest):
         assert (shortfall_of(server_of(pl.load(data).view)) is None) == is_accepted
 
 
+@pytest.mark.parametrize(
+    ("name", "is_accepted"), [("Kimi-K2-Instruct", False), ("Kimi-K2-Instruct-0905", True)]
+)
+def test_a_later_release_accepts_longer_requests(name, is_accepted):
+    data = question("kimi-k2", 4, context=140_000, requests=1) | {"model": f"moonshotai/{name}"}
+    assert (shortfall_of(server_of(pl.load(data).view)) is None) == is_accepted
+
+
+@pytest.mark.parametrize(("context", "is_extended"), [(40_960, False), (40_961, True)])
+def test_a_server_does_not_start_without_the_extended_context(context, is_extended, tmp_path):
+    """SGLang 1.0.2 refuses a `--context-length` above that of the checkpoint."""
+    data = question("qwen3-30b", context=context, requests=1)
+    data["model"] = {"name": "qwen3-30b", "longest_context": 131_072}
+    _, script = pl.export(pl.solve(data, "contiguous"), "sglang", tmp_path / "map.json")
+    assert ("--context-length 131072" in script.read_text()) == is_extended
+
+
+def test_mxfp4_does_not_start_on_an_mi250x():
+    data = question("gpt-oss-120b", context=4096, requests=32) | {"model": "openai/gpt-oss-120b"}
+    result = pl.solve(data | {"cluster": {"base": "lumi", "nodes": 1}}, "contiguous")
+    assert result.headline.startswith("The server does not start")
+
+
 def test_a_model_without_settings_has_the_longest_context_of_its_name():
     data = question("qwen3-30b", context=40_961, requests=1)
     data["model"] = {"base": "qwen3-30b", "settings": None}
