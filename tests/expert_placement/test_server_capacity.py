@@ -85,7 +85,9 @@ def test_a_later_release_accepts_longer_requests(name, is_accepted):
     assert (shortfall_of(server_of(pl.load(data).view)) is None) == is_accepted
 
 
-@pytest.mark.parametrize(("context", "is_extended"), [(40_960, False), (40_961, True)])
+@pytest.mark.parametrize(
+    ("context", "is_extended"), [(40_960, False), (40_961, True), (131_073, False)]
+)
 def test_a_server_does_not_start_without_the_extended_context(context, is_extended, tmp_path):
     """SGLang 1.0.2 refuses a `--context-length` above that of the checkpoint."""
     data = question("qwen3-30b", context=context, requests=1)

@@ -296,7 +296,7 @@ def test_torchtitans_first_gpu_holds_the_padded_experts_that_we_price(run_worker
     for model, layers, degrees in [
         ("qwen3-30b", 48, {"data": 96, "expert": 8}),
         ("qwen3-30b", 48, {"data": 72}),
-        ("qwen3-30b", 48, {"data": 24, "tensor": 2, "expert": 4}),
+        ("qwen3-30b", 48, {"data": 6, "tensor": 4, "expert": 8}),
         ("qwen3-30b", 48, {"data": 512}),
         ("gpt-oss-20b", 24, {"data": 24, "expert": 2}),
     ]:

@@ -29,7 +29,7 @@ def test_shards_need_not_divide_the_widths(model, layers, degrees):
     [
         ("qwen3-30b", 48, {"data": 96, "expert": 8}, 469_301_526),
         ("qwen3-30b", 48, {"data": 72}, 474_610_621),
-        ("qwen3-30b", 48, {"data": 24, "tensor": 2, "expert": 4}, 712_016_598),
+        ("qwen3-30b", 48, {"data": 6, "tensor": 4, "expert": 8}, 1_424_931_286),
         ("qwen3-30b", 48, {"data": 512}, 72_290_788),
         ("gpt-oss-20b", 24, {"data": 24, "expert": 2}, 1_269_811_776),
     ],
@@ -39,6 +39,12 @@ def test_the_padding_of_experts_is_priced(model, layers, degrees, held):
     instance = job(model, **TRAINING | {"global_batch": 4608}) | SEARCH
     result = pl.evaluate(instance, pipeline([layers], sharding="parameters", **degrees))
     assert result.metrics["memory_weights"] == pytest.approx(4 * held, rel=0.002)
+
+
+def test_replicated_experts_are_not_padded():
+    instance = job("qwen3-30b", **TRAINING)
+    three, four = (pl.evaluate(instance, pipeline([48], data=data)).metrics for data in (3, 4))
+    assert three["memory_weights"] == four["memory_weights"]
 
 
 def test_megatron_pads_no_experts():

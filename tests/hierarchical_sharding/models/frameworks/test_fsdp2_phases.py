@@ -157,14 +157,20 @@ def test_a_secondary_copy_that_is_left_to_deepspeed_gets_no_overlap():
 
 @pytest.mark.parametrize(
     ("model", "gpus", "overlaps"),
-    [("mixtral-8x7b", 48, False), ("mixtral-8x7b", 64, True), ("qwen3-30b", 72, True)],
+    [("mixtral-8x7b", 24, False), ("mixtral-8x7b", 64, True), ("qwen3-30b", 72, True)],
 )
 def test_zero3_gets_no_overlap_where_fsdp2_would_double_the_experts(model, gpus, overlaps):
-    """On 48 shards, FSDP2 pads 8 experts to 48; 64 divide their width; 72 pad 128 to 144."""
+    """On 24 shards, FSDP2 pads 8 experts to 24; 64 divide their width; 72 pad 128 to 144."""
     job = {"sequence": 4096, "global_batch": 2 * gpus}
     zero3 = pl.solve(sharding_job(model, f"H100:{gpus}", **job), "zero3").metrics
     parts = zero3["compute_time"] + zero3["communication_time"] + zero3["optimizer_time"]
     assert (zero3["step_time"] < 0.99 * parts) == overlaps
+
+
+def test_doubled_experts_keep_the_overlap_if_deepspeed_is_not_allowed():
+    instance = sharding_job("mixtral-8x7b", "B200:24", sequence=4096, global_batch=48)
+    zero3 = pl.solve(pl.load(instance, overrides=["policy.frameworks=[fsdp2]"]), "zero3").metrics
+    assert zero3["step_time"] < zero3["compute_time"] + zero3["communication_time"]
 
 
 def test_two_frameworks_are_no_faster_than_the_better_one():
