@@ -34,7 +34,7 @@ FORMAT = Format(
     options=OPTIONS,
     target=Target(
         program="DeepSpeed and MPI launchers",
-        loaded_in=("OpenMPI 4.1.4", "DeepSpeed 0.20.4", "PyTorch 2.13.0"),
+        loaded_in=("OpenMPI 4.1.4", "DeepSpeed 0.20.4", "PyTorch 2.16.0"),
         test="test_launchers.py::test_mpirun",
         note="mpirun and torchrun start ranks in its order on one machine; DeepSpeed parses it.",
     ),

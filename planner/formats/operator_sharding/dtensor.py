@@ -36,7 +36,7 @@ FORMAT = Format(
     write="planner.formats.operator_sharding.dtensor:write",
     target=Target(
         program="PyTorch DTensor",
-        loaded_in=("PyTorch 2.13.0",),
+        loaded_in=("PyTorch 2.16.0",),
         test="test_sharded_operators.py::test_dtensor_on_four_ranks",
         note="Loss and gradients on four ranks match a single device.",
     ),

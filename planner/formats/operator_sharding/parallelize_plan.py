@@ -48,7 +48,7 @@ FORMAT = Format(
     write="planner.formats.operator_sharding.parallelize_plan:write",
     target=Target(
         program="PyTorch tensor parallelism",
-        loaded_in=("PyTorch 2.13.0",),
+        loaded_in=("PyTorch 2.16.0",),
         test="test_sharded_operators.py::test_parallelize_plan_on_four_ranks",
         note="Loss and gradients on four ranks match a single device.",
     ),
