@@ -182,6 +182,13 @@ def test_plans_bounds_and_conflicts_agree_with_brute_force(seed):
     assert result.value == pytest.approx(min(allowed))
 
 
+@pytest.mark.exhaustive
+def test_rules_that_need_too_many_moves_are_named():
+    result = pl.solve(small(*random_rules(330), seed=330, variant="limited moves"))
+    assert result.is_infeasible
+    assert "`rule 0` and `rule 1`" in result.why[0].message
+
+
 @repeated("seed", range(100), quick=2, in_ci=18)
 def test_both_evaluators_report_exactly_the_broken_rules(seed):
     variant, rules = ("plain", "failed GPU")[seed % 2], random_rules(seed)

@@ -28,6 +28,7 @@ from planner.models.expert_placement.proofs.packings import is_lower_bound
 from planner.models.expert_placement.proofs.peaks.layers import load_bound
 from planner.models.expert_placement.proofs.step_packings import placements_below
 from planner.models.expert_placement.view import BoolArray, View
+from planner.solvers.conflict import Conflict, conflict_reason
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Status
 from planner.solvers.expert_placement.common.answers import NO_GROUP_ASSIGNMENT, method
@@ -73,7 +74,13 @@ def within_rules(view: View, rules: Sequence[Rule], heuristic_answer: Answer, ru
     if isinstance(heuristic_answer.plan, Placement):
         bounds.try_to_prove(heuristic_answer.plan.by_gpu(view), list(range(view.layers)))
     ilp_run = run.part(seconds=DEFAULT_SECONDS_WITH_RULES) if run.remaining() is None else run
-    return _close_gaps(view, rules, heuristic_answer, bounds, ilp_run)
+    answer = _close_gaps(view, rules, heuristic_answer, bounds, ilp_run)
+    if not answer.infeasible:
+        return answer
+
+    # The instance has a plan without the rules, so a single rule is a minimal conflict.
+    conflict = Conflict(tuple(rule.name for rule in rules), is_minimal=len(rules) == 1)
+    return replace(answer, reasons=(conflict_reason(conflict, field="constraints"),))
 
 
 def _close_gaps(
