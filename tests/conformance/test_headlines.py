@@ -12,11 +12,13 @@ from planner.results.performance import declares_figures, headline_parts
 WITH_HOOK = {each.name for each in PROBLEMS if each.name in CORE or each.solver.headline}
 """The core problems must have the hook `headline`; the others may."""
 LONGEST = 330
+FIT = re.compile(r"^[\d,]+ requests of [\d,]+ tokens fit, with room for [\d,]+ in all\. ")
+"""The sentence that precedes the decision if a server has a stated load."""
 
 
 def check(result):
     """Assert what holds for every headline."""
-    headline = result.headline
+    headline = FIT.sub("", result.headline)
     assert headline[0].isupper()
     assert headline.endswith(".")
     assert not re.search(
@@ -26,13 +28,13 @@ def check(result):
     assert headline.startswith("The plan is not feasible") == bool(result.violations)
     if result.status in ("optimal", "feasible") and result.problem in WITH_HOOK:
         parts = headline_parts(result)
-        assert headline.startswith(parts.decision)
+        assert result.headline.startswith(parts.decision)
         assert len(headline) <= LONGEST
         if declares_figures(result.problem):
             assert not parts.outcome
             assert ". " not in headline
             assert len(headline.split()) <= 30
-    return headline
+    return result.headline
 
 
 @pytest.mark.parametrize(("problem", "kind"), KINDS)
