@@ -5,8 +5,8 @@ Every figure is measured by a suite of `tests/peers/run`, whose tests must pass.
 **Training.** Logits are those of a tiny random model of each type in float32; kernels
 that exist only for GPUs are replaced by plain PyTorch. "Default flags" is the same script with the
 model's sizes alone; converters such as Megatron Bridge, which also write its settings, were not
-run. Collectives are those of one GPU per stage in one step of four micro-batches. Priced bytes
-leave out the norms' weights.
+run. Collectives are those of one GPU per stage in one step, by default of four micro-batches.
+Priced bytes leave out the norms' weights.
 
 **Sharding.** A model of four layers and an embedding trains on two nodes of two
 ranks, with three micro-batches per step. Hooks record each collective's group and size; its bytes
