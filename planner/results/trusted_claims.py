@@ -31,9 +31,9 @@ def unsupported_claims(result: Result, checked: CheckedBound | None) -> Iterator
     where = "neither a certificate nor a solver stands for it"
 
     # A tighter solver bound and the name of its solver must be stored together.
-    has_solver_bound = result.solver_bound is not None
-    names_its_solver = bool(result.solver_bound_by)
-    if has_solver_bound != names_its_solver:
+    name = result.solver_bound_by
+    is_paired = name is None if result.solver_bound is None else bool(name)
+    if not is_paired:
         yield Violation(code="bound-unproved", constraint="solver_bound", where=where)
 
     if result.provenance.solver:
