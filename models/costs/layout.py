@@ -109,6 +109,13 @@ class Layout:
         return self.replicas if self.shard_group is None else self.shard_group
 
     @property
+    def expert_shards(self) -> float:
+        """Among how many GPUs the sharded state of a routed expert is divided."""
+        # Each TP rank has its own shard group, and one replica of all experts takes `expert_gpus`
+        # GPUs. With 8 shards, TP 2 and 4 GPUs per replica, 16 GPUs hold 4 replicas.
+        return self.shards * self.tensor / self.expert_gpus
+
+    @property
     def optimizer_shards(self) -> int:
         """Among how many GPUs of a shard group the dense optimizer state is divided."""
         return self.shards if self.zero_stage else 1  # ZeRO stage 0 shards nothing.

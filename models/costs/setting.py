@@ -91,7 +91,7 @@ class Setting(NamedTuple):
         if experts is None or not layout.follows_torchtitan or not layout.zero_stage:
             return parameters
 
-        shards = layout.shards * layout.tensor / layout.expert_gpus
+        shards = layout.expert_shards
         local_experts = experts.total / layout.expert
 
         def growth(size: Values) -> Values:

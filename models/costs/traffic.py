@@ -57,11 +57,8 @@ def state_traffic(
     }
     expert_units: dict[Unit, Weights] = {"layer": routed_weights(layout, routed)}
 
-    # A shard group has `layout.shards` replicas, which with their tensor ranks are `shard_gpus`
-    # GPUs. One full set of routed experts takes `expert_gpus` of them, so the state of each expert
-    # is divided `expert_shards` ways.
-    shard_gpus = layout.shards * layout.tensor
-    expert_shards = shard_gpus // layout.expert_gpus
+    shard_gpus = layout.shards * layout.tensor  # A shard group with its tensor ranks.
+    expert_shards = int(layout.expert_shards)
     copies = layout.replicas // layout.shards
 
     # Among its copies, a GPU exchanges only its own shard.

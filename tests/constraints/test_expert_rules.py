@@ -184,9 +184,15 @@ def test_plans_bounds_and_conflicts_agree_with_brute_force(seed):
 
 @pytest.mark.exhaustive
 def test_rules_that_need_too_many_moves_are_named():
-    result = pl.solve(small(*random_rules(330), seed=330, variant="limited moves"))
+    rules = [*random_rules(330), rule("copies", "idle", where={"gpu": 0}, at_most=SLOTS)]
+    result = pl.solve(small(*rules, seed=330, variant="limited moves"))
     assert result.is_infeasible
-    assert "`rule 0` and `rule 1`" in result.why[0].message
+
+    named = [each for each in rules if f"`{each['name']}`" in result.why[0].message]
+    assert not values_within(330, "limited moves", named)
+    for others in itertools.combinations(named, len(named) - 1):
+        assert values_within(330, "limited moves", others)
+    assert "failed to isolate" not in result.why[0].message
 
 
 @repeated("seed", range(100), quick=2, in_ci=18)

@@ -152,17 +152,12 @@ def state_of(
     if routed is None:
         return state
 
-    # A routed expert is sharded among the GPUs that compute with it. Each of the `tensor` TP ranks
-    # has its own shard group, and one replica of all experts takes `expert_gpus` GPUs. With 8
-    # shards, TP 2 and 4 GPUs per replica, 16 GPUs hold 4 replicas, so an expert has 4 shards.
     expert_weights = routed_weights(layout, routed)
-    gpus_of_shard_groups = layout.shards * layout.tensor
-    expert_shards = gpus_of_shard_groups / layout.expert_gpus
     experts = _sharded_state(
         setting,
         unit,
         expert_weights,
-        expert_shards,
+        layout.expert_shards,
         links.expert_shard,
         links.expert_copies,
         gathers=0,

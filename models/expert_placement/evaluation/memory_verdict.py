@@ -7,7 +7,11 @@ from typing import NamedTuple
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.expert_placement.costs.memory import catalog_model, other_weights
+from planner.models.expert_placement.costs.memory import (
+    catalog_model,
+    other_weights,
+    published_context,
+)
 from planner.models.expert_placement.costs.sglang_batches import batch_memory
 from planner.models.expert_placement.costs.sglang_memory import (
     ADMISSION_TOKENS,
@@ -16,7 +20,6 @@ from planner.models.expert_placement.costs.sglang_memory import (
     with_margin,
 )
 from planner.models.expert_placement.costs.sglang_obstacles import sizes_sglang, start_obstacle
-from planner.models.expert_placement.input.model_sizes import longest_context
 from planner.models.expert_placement.view import View
 
 EXCEEDS_MEMORY = "experts-exceed-memory"
@@ -168,9 +171,7 @@ def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
 
 def _exceeded_context(view: View) -> Shortfall | None:
     """Return that the requests are longer than the model accepts, if that is known."""
-    longest = view.model.longest_context
-    if longest is None and (model := catalog_model(view)):
-        longest = longest_context(model)
+    longest = view.model.longest_context or published_context(view)
     context = view.fields.workload.context or 0
     if longest is None or context <= longest:
         return None

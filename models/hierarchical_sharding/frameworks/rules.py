@@ -64,17 +64,11 @@ def is_left_to_deepspeed(view: View, vectors: DegreeVectors, plans: PlanBatch) -
         return np.zeros(len(plans), dtype=bool)
 
     is_left = pads_experts("fsdp2", view.layers, vectors, plans)
-    if "deepspeed" in priced:
-        is_plain_zero3 = plans.parameters == len(vectors) - 1
-        is_left |= is_plain_zero3 & _doubles_experts(view.layers, vectors.product[-1])
+    all_ranks = len(vectors) - 1
+    padding = max(layer.padding_factor(vectors.product[all_ranks]) for layer in view.layers)
+    if "deepspeed" in priced and padding >= 2:  # FSDP2 would gather and send twice the experts.
+        is_left |= plans.parameters == all_ranks
     return is_left
-
-
-def _doubles_experts(layers: Sequence[Layers], shards: int) -> bool:
-    """Return whether FSDP2's padding at least doubles the experts that it gathers and sends."""
-    shapes = [layer.stacked_shape for layer in layers if layer.stacked_shape]
-    uneven = [shape for shape in shapes if all(size % shards for size in shape)]
-    return any(shards >= 2 * experts for experts, *_ in uneven)
 
 
 def _deepspeed(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:

@@ -33,7 +33,7 @@ from planner.solvers.flow_splitting.reporting.deployment import (
     with_remark,
 )
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows, routed_flows
-from planner.solvers.flow_splitting.reporting.job_times import ComparedJob, job_times
+from planner.solvers.flow_splitting.reporting.job_times import ComparedJob, job_times, last_ends
 from planner.solvers.headline import Headline, Outcome
 
 MAX_LOSS = 1.01
@@ -64,8 +64,8 @@ def with_advice(
     jobs = job_times(instance, outcome, tuning)
     has_job_startups = any(job.startup for job in jobs)
     if has_job_startups:
-        last_hashed = max((job.hashed or 0.0) + job.startup for job in jobs)
-        workload_gain = last_hashed / max(job.planned + job.startup for job in jobs)
+        planned_end, ecmp_end = last_ends(jobs)
+        workload_gain = (ecmp_end or ecmp_time) / planned_end
     if _no_job_gains(instance, jobs):
         return _advising_ecmp(instance, plan, replace(summary, reason=NO_JOB_GAINS), tuning)
 

@@ -15,7 +15,7 @@ from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, format_time
 from planner.solvers.flow_splitting.reporting.deployment import with_remark
 from planner.solvers.flow_splitting.reporting.fair_sharing import UNPACED
-from planner.solvers.flow_splitting.reporting.job_times import job_times
+from planner.solvers.flow_splitting.reporting.job_times import job_times, last_ends
 from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan, plan_makespan
 from planner.solvers.flow_splitting.reporting.uneven_flows import has_uneven_flows
 from planner.solvers.headline import Headline, Outcome
@@ -64,12 +64,12 @@ def _gain_of_jobs(instance: FlowSplitting, outcome: Outcome, tuning: Tuning) -> 
     if not any(job.startup for job in jobs):
         return LAST_JOB_GAIN
 
-    ecmp_ends = [job.hashed + job.startup for job in jobs if job.hashed is not None]
-    if not ecmp_ends:
+    planned_end, ecmp_end = last_ends(jobs)
+    if ecmp_end is None:
         return TRANSFER_GAIN
 
-    planned = format_time(instance, max(job.planned + job.startup for job in jobs))
-    hashed = format_time(instance, max(ecmp_ends))
+    planned = format_time(instance, planned_end)
+    hashed = format_time(instance, ecmp_end)
     return f"{TRANSFER_GAIN}; with start-up, it takes {planned} against about {hashed}"
 
 

@@ -45,6 +45,7 @@ from planner.solvers.expert_placement.search.load import balance
 from planner.solvers.expert_placement.search.load.replica_duals import peak_certificate
 from planner.solvers.expert_placement.search.load.stages.finishing import finish_answer, with_shares
 from planner.solvers.expert_placement.search.load.stages.quick_start import quick_placement
+from planner.solvers.expert_placement.search.load.within_rules.refutation import deletion_filter
 from planner.solvers.rebalancing.policy import preserve_slots
 
 DEFAULT_SECONDS = 60.0
@@ -78,8 +79,17 @@ def within_rules(view: View, rules: Sequence[Rule], heuristic_answer: Answer, ru
     if not answer.infeasible:
         return answer
 
-    # The instance has a plan without the rules, so a single rule is a minimal conflict.
-    conflict = Conflict(tuple(rule.name for rule in rules), is_minimal=len(rules) == 1)
+    # The limit on moves couples the layers, so a conflict may need all of them.
+    layers = list(range(view.layers))
+
+    def are_in_conflict(owners: list[int]) -> bool:
+        program, variables = build_load_ilp(view, layers, bounds.lower, is_integral=False)
+        add_rule_rows(program, view, [rules[owner] for owner in owners], layers, variables)
+        return program.solve(ilp_run).status is Status.INFEASIBLE
+
+    needed = deletion_filter(np.arange(len(rules)), are_in_conflict)
+    stopped_by = ilp_run.stopping()
+    conflict = Conflict(tuple(rules[owner].name for owner in needed), not stopped_by, stopped_by)
     return replace(answer, reasons=(conflict_reason(conflict, field="constraints"),))
 
 

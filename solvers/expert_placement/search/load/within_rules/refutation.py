@@ -63,7 +63,7 @@ def answer_without_plan(
         reduced = integer_solution(_only(rows, owners), np.zeros(len(rows.most)), run)
         return reduced.status is Status.INFEASIBLE
 
-    needed = _deletion_filter(rows.owner, are_in_conflict)
+    needed = deletion_filter(rows.owner, are_in_conflict)
     stopped_by = run.stopping()
     conflict = Conflict(tuple(rules[owner].name for owner in needed), not stopped_by, stopped_by)
     reason = conflict_reason(conflict, field="constraints")
@@ -85,12 +85,12 @@ def _certified(view: View, rules: Sequence[Rule], layer: int, run: Run) -> Answe
 
     if not are_in_conflict(list(range(len(rules)))):
         return None
-    _deletion_filter(rows.owner[proofs[0] != 0], are_in_conflict)
+    deletion_filter(rows.owner[proofs[0] != 0], are_in_conflict)
     certificate = ConflictCertificate(layer=layer, multipliers=proofs[-1])
     return Answer(infeasible=True, certificate=certificate)
 
 
-def _deletion_filter(owners: IntArray, are_in_conflict: Callable[[list[int]], bool]) -> list[int]:
+def deletion_filter(owners: IntArray, are_in_conflict: Callable[[list[int]], bool]) -> list[int]:
     """Return a minimal set of rules in conflict, among the `owners` of some conflicting rows."""
     needed: list[int] = np.setdiff1d(owners, BUILT_IN).tolist()
     for owner in tuple(needed):
