@@ -428,6 +428,26 @@ def test_the_script_passes_sglangs_checks_and_loads_the_map(scripts, phase, node
         assert outcome["requests"] >= 4096
 
 
+def test_an_extended_context_starts_only_with_a_checkpoint_that_has_it(run_worker, tmp_path):
+    question = timed_plan("qwen3-30b", 2, "H100", 8, 4096)
+    question["model"]["longest_context"] = 131_072
+    question["workload"] |= {"requests": 8, "context": 100_000}
+    case, _ = planned_case(tmp_path, question, "H100")
+
+    yarn = {"rope_type": "yarn", "factor": 4.0, "original_max_position_embeddings": 32_768}
+    configs = {
+        "published": {"max_position_embeddings": 40_960},
+        "only scaled": {"max_position_embeddings": 40_960, "rope_scaling": yarn},
+        "extended": {"max_position_embeddings": 131_072, "rope_scaling": yarn},
+    }
+    cases = {name: case | {"config": config} for name, config in configs.items()}
+    found = outcomes(run_worker, "sglang_loader.py", cases, tmp_path)
+
+    assert found["extended"].get("context") == 131_072, found["extended"]
+    for name in ("published", "only scaled"):
+        assert "greater than the derived context_length (40960)" in found[name]["error"]
+
+
 @pytest.fixture(scope="module")
 def untimed(run_worker, tmp_path_factory):
     """Return what SGLang makes of plans for recorded loads, on other GPUs than equal Hoppers."""

@@ -171,7 +171,8 @@ def run_cases(path: Path, run) -> None:
     """Replace each case of a JSON file by the result of `run`, or by the `error` that it raises.
 
     A case has a `family`, its number of `experts`, and further arguments of `run`. With `in_fp8`,
-    a BF16 checkpoint is quantised in blocks. A `conversion` names another of the `CONVERSIONS`.
+    a BF16 checkpoint is quantised in blocks. A `conversion` names another of the `CONVERSIONS`,
+    and `config` replaces entries of its `config.json`.
     """
     outcomes = {}
     for name, case in json.loads(path.read_text()).items():
@@ -181,6 +182,7 @@ def run_cases(path: Path, run) -> None:
         if conversion := case.pop("conversion", None):
             text = checkpoint.text | {"quantization_config": CONVERSIONS[conversion]}
             checkpoint = replace(checkpoint, precision=conversion, text=text)
+        checkpoint = replace(checkpoint, text=checkpoint.text | case.pop("config", {}))
         with tempfile.TemporaryDirectory() as folder:
             checkpoint.save_config(Path(folder), case["experts"])
             try:

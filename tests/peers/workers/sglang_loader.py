@@ -216,6 +216,7 @@ def start(args, checkpoint, gpu):
     return {
         "map": tables.physical_to_logical_map.tolist(),
         "node_rank": settings.node_rank,
+        "context": ModelConfig.from_server_args(args).context_len,
         "name": settings.served_model_name,
         "static_bytes": settings.mem_fraction_static * MEMORY_MIB[gpu] * 2**20,
         "gpus_per_node": settings.tp_size // settings.nnodes,
