@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.hierarchical_sharding.evaluation.accounting import CostAccumulator, PlanCosts
+from planner.models.hierarchical_sharding.evaluation.quantities import ruled_view
 from planner.models.hierarchical_sharding.evaluation.step_time import time_metrics
 from planner.models.hierarchical_sharding.evaluation.throughput import (
     batch_metrics,
@@ -58,15 +59,17 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
     costs = accumulator.total
     schedule = view.schedules[plan.schedule]
 
+    # A rule on memory can decide which framework holds the plan, and so its time.
+    ruled = ruled_view(instance)
     memory = _memory_terms(view, schedule, costs)
     if view.counts_framework_memory:
         # Each allowed framework that can run the plan adds memory of its own, and the user can
         # choose the one that adds least. Only the part that the reserve does not cover counts.
-        smallest_overhead = min(overheads(view, shares, schedule, memory).values(), default=0.0)
+        smallest_overhead = min(overheads(ruled, shares, schedule, memory).values(), default=0.0)
         memory["framework"] = beyond_reserve(view, smallest_overhead)
     used = sum(memory.values())
 
-    times = time_metrics(view, schedule, costs, shares)
+    times = time_metrics(ruled, schedule, costs, shares)
     time = times[view.objective_name]
     violations = [*policy_violations(view, shares, costs), *_memory_violations(view, used)]
 
@@ -87,7 +90,7 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
     if batch is not None:
         metrics |= batch_metrics(view, batch, schedule, costs, shares[0].sharding, time)
         if (full := batch._full_substitute(plan.schedule)) is not None:
-            exported_time = time_metrics(view, view.schedules[full], costs, shares)["step_time"]
+            exported_time = time_metrics(ruled, view.schedules[full], costs, shares)["step_time"]
 
     return Evaluation(
         objectives=_objectives(view, time, used),

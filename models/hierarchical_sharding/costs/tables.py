@@ -12,14 +12,16 @@ gradients and s_o for the optimizer state. A `PlanBatch` holds them as indices i
 
 import functools
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.hierarchical_sharding.costs.collectives import collective_times
+from planner.models.hierarchical_sharding.frameworks.overhead import megatron_takes_zero3
 from planner.models.hierarchical_sharding.frameworks.rules import (
     is_left_to_deepspeed,
+    is_plain_zero3,
     megatron_terms,
 )
 from planner.models.hierarchical_sharding.hierarchy.divisors import (
@@ -60,6 +62,8 @@ class Durations:
     that can run the plan; 0 otherwise."""
     hides_nothing: BoolArray
     """Whether only DeepSpeed's ZeRO-3 can run the plan, while the instance has FSDP2's overlap."""
+    is_plain_zero3: BoolArray
+    """Whether the plan is the one that `megatron_takes_zero3` decides on."""
 
 
 class CostTables:
@@ -137,6 +141,7 @@ class CostTables:
             rings_apart=self.vectors.has_rings_apart(plans),
             margin=margin,
             hides_nothing=is_left_to_deepspeed(self.view, self.vectors, plans),
+            is_plain_zero3=is_plain_zero3(self.vectors, plans, keep),
         )
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
@@ -252,6 +257,11 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
     communication = microbatches * per_microbatch + times.sync + times.update
     if not view.minimises_step_time:
         return communication
+
+    if megatron_takes_zero3(view, schedule):
+        margin = np.where(times.is_plain_zero3, view.megatron_margin, times.margin)
+        hides_nothing = times.hides_nothing & ~times.is_plain_zero3
+        times = replace(times, margin=margin, hides_nothing=hides_nothing)
 
     scale = 1 + times.margin
     compute = microbatches * (schedule.forward + schedule.backward)

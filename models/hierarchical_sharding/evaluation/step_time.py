@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
 from planner.models.hierarchical_sharding.evaluation.accounting import PlanCosts
+from planner.models.hierarchical_sharding.frameworks.overhead import is_taken_by_megatron
 from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 from planner.models.hierarchical_sharding.frameworks.rules import (
     is_left_to_deepspeed,
@@ -69,6 +70,9 @@ def time_metrics(
     # Traits and exposed fractions apply only to uniform plans, so one share can stand for all.
     share = shares[0]
     traits = _traits_of(view, share)
+    if is_taken_by_megatron(view, share.sharding, schedule):
+        traits = traits._replace(margin=view.megatron_margin, hides_nothing=False)
+
     microbatches = schedule.microbatches
     compute = microbatches * (schedule.forward + schedule.backward)
     repeated = {name: microbatches * costs.seconds[name] for name in PER_MICROBATCH}

@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.hierarchical_sharding.frameworks.peak_memory import overhead
-from planner.models.hierarchical_sharding.frameworks.rules import refusal
+from planner.models.hierarchical_sharding.frameworks.peak_memory import fits, overhead
+from planner.models.hierarchical_sharding.frameworks.rules import leaves_zero3_to, refusal
 from planner.models.hierarchical_sharding.input.training import EXPORTED, Schedule
-from planner.models.hierarchical_sharding.plan import Sharding, Share
-from planner.models.hierarchical_sharding.view import View
+from planner.models.hierarchical_sharding.plan import STATES, Sharding, Share
+from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 
 
 def has_no_framework(view: View, shares: Sequence[Share]) -> bool:
@@ -32,7 +32,34 @@ def overheads(
     capable = [
         name for name in view.frameworks if name != "any" and refusal(view, name, shares) is None
     ]
+    if "megatron_fsdp" in capable and is_taken_by_megatron(view, shares[0].sharding, schedule):
+        capable = ["megatron_fsdp"]
     return {name: overhead(view, name, shares, schedule, terms) or 0.0 for name in capable}
+
+
+def megatron_takes_zero3(view: View, schedule: Schedule) -> bool:
+    """Return whether plain ZeRO-3 has the time and the memory of Megatron-FSDP.
+
+    It does if FSDP2 would double the experts, and Megatron-FSDP holds the plan. DeepSpeed, which
+    overlaps nothing, is left with the plans that need its smaller buffers or its quantisation.
+    """
+    if not leaves_zero3_to(view, "megatron_fsdp"):
+        return False
+    if any(bits < 16 for name in COLLECTIVES for bits in view.bits(name)):
+        return False
+
+    all_ranks = view.layers[0].fanout
+    zero3 = Sharding.model_validate(dict.fromkeys(STATES, all_ranks))
+    terms = _uniform_terms(view, zero3, schedule)
+    extra = overhead(view, "megatron_fsdp", _uniform_shares(view, zero3), schedule, terms)
+    return fits(view, sum(terms.values()), extra or 0.0)
+
+
+def is_taken_by_megatron(view: View, sharding: Sharding, schedule: Schedule) -> bool:
+    """Return whether a sharding is plain ZeRO-3, and `megatron_takes_zero3` holds."""
+    all_ranks = view.layers[0].fanout
+    is_plain_zero3 = sharding.secondary == all_ranks and not sharding.keep
+    return is_plain_zero3 and megatron_takes_zero3(view, schedule)
 
 
 def beyond_reserve(view: View, extra: float) -> float:
@@ -57,29 +84,38 @@ def uniform_overheads(
     schedule
         The micro-batches and recomputation of all plans.
     """
-    weights = view.parameter_bytes * view.parameters
-    unit = max(layer.largest_unit for layer in view.layers)
-
     extra = []
     for p, q, g, o in degrees.tolist():
-        terms = {
-            "parameters": weights / math.prod(p),
-            "secondary": weights / math.prod(q) if q != p else 0.0,
-            "gradients": view.gradient_bytes * view.parameters / math.prod(g),
-            "optimizer": view.optimizer_bytes * view.parameters / math.prod(o),
-            "kept": weights if keep else 0.0,
-            # Two units are gathered at a time: the current one and the prefetched one.
-            "gather_buffer": 2 * view.parameter_bytes * unit if max(p) > 1 and not keep else 0.0,
-            "scatter_buffer": view.gradient_bytes * unit if max(g) > 1 else 0.0,
-            "activations": schedule.activations,
-            "reserve": view.reserved_memory,
-        }
-
         sharding = Sharding(parameters=p, secondary=q, gradients=g, optimizer=o, keep=keep)
-        shares = [
-            Share(layer=layer.name, count=layer.count, sharding=sharding) for layer in view.layers
-        ]
-        extra.append(
-            beyond_reserve(view, overhead(view, framework, shares, schedule, terms) or 0.0)
-        )
+        name = framework
+        if "megatron_fsdp" in view.frameworks and is_taken_by_megatron(view, sharding, schedule):
+            name = "megatron_fsdp"
+
+        terms = _uniform_terms(view, sharding, schedule)
+        added = overhead(view, name, _uniform_shares(view, sharding), schedule, terms)
+        extra.append(beyond_reserve(view, added or 0.0))
     return np.array(extra)
+
+
+def _uniform_shares(view: View, sharding: Sharding) -> list[Share]:
+    return [Share(layer=each.name, count=each.count, sharding=sharding) for each in view.layers]
+
+
+def _uniform_terms(view: View, sharding: Sharding, schedule: Schedule) -> dict[str, float]:
+    """Return the planned bytes per device by kind, if all layers have this sharding."""
+    p, q, g, o = sharding.parameters, sharding.secondary, sharding.gradients, sharding.optimizer
+    keep = sharding.keep
+    weights = view.parameter_bytes * view.parameters
+    unit = max(layer.largest_unit for layer in view.layers)
+    return {
+        "parameters": weights / math.prod(p),
+        "secondary": weights / math.prod(q) if q != p else 0.0,
+        "gradients": view.gradient_bytes * view.parameters / math.prod(g),
+        "optimizer": view.optimizer_bytes * view.parameters / math.prod(o),
+        "kept": weights if keep else 0.0,
+        # Two units are gathered at a time: the current one and the prefetched one.
+        "gather_buffer": 2 * view.parameter_bytes * unit if max(p) > 1 and not keep else 0.0,
+        "scatter_buffer": view.gradient_bytes * unit if max(g) > 1 else 0.0,
+        "activations": schedule.activations,
+        "reserve": view.reserved_memory,
+    }

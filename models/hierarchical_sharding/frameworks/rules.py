@@ -9,6 +9,7 @@ widths that a framework offers. `SUPPORTED_SHARDINGS` states the rules in words,
 applies them to one plan and gives the reason.
 """
 
+import math
 from collections.abc import Callable, Sequence
 
 import numpy as np
@@ -59,16 +60,31 @@ def is_left_to_deepspeed(view: View, vectors: DegreeVectors, plans: PlanBatch) -
 
     The instance has FSDP2's overlap, which these plans lack: DeepSpeed's ZeRO-3 hides nothing.
     """
-    priced = view.priced_frameworks
-    if "fsdp2" not in priced or "any" in (*priced, *view.frameworks):
+    if not _has_fsdp2_overlap(view):
         return np.zeros(len(plans), dtype=bool)
 
     is_left = pads_experts("fsdp2", view.layers, vectors, plans)
-    all_ranks = len(vectors) - 1
-    padding = max(layer.padding_factor(vectors.product[all_ranks]) for layer in view.layers)
-    if "deepspeed" in priced and padding >= 2:  # FSDP2 would gather and send twice the experts.
-        is_left |= plans.parameters == all_ranks
+    if leaves_zero3_to(view, "deepspeed"):
+        is_left |= plans.parameters == len(vectors) - 1
     return is_left
+
+
+def leaves_zero3_to(view: View, framework: str) -> bool:
+    """Return whether a framework is allowed, and FSDP2's ZeRO-3 would send twice the experts."""
+    if not _has_fsdp2_overlap(view) or framework not in view.priced_frameworks:
+        return False
+    return any(layer.padding_factor(math.prod(layer.fanout)) >= 2 for layer in view.layers)
+
+
+def _has_fsdp2_overlap(view: View) -> bool:
+    priced = view.priced_frameworks
+    return "fsdp2" in priced and "any" not in (*priced, *view.frameworks)
+
+
+def is_plain_zero3(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:
+    """Return the plans that shard everything over all ranks, and gather it in both passes."""
+    is_plain: Mask = (plans.secondary == len(vectors) - 1) & (not keep)
+    return is_plain
 
 
 def _deepspeed(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:

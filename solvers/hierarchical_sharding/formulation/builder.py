@@ -32,6 +32,7 @@ from planner.models.hierarchical_sharding.costs.uniform import (
     has_uniform_plans,
     uniform_plan_count,
 )
+from planner.models.hierarchical_sharding.evaluation.quantities import ruled_view
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import (
@@ -107,12 +108,14 @@ def _leaves_no_memory(view: View, schedule: Schedule) -> bool:
 def _build(instance: HierarchicalSharding, around: ShardingPlan | None = None) -> Formulation:
     """Return the instance's ILP; that of mixed plans takes its schedule from the plan `around`."""
     view = instance.view
-    return _mixed_model(view, around) if view.mixed else _uniform_model(view)
+    return _mixed_model(view, around) if view.mixed else _uniform_model(instance)
 
 
-def _uniform_model(view: View) -> Formulation:
+def _uniform_model(instance: HierarchicalSharding) -> Formulation:
     """Return the ILP that selects one of the uniform plans that fit."""
-    space = PlanSpace(view)
+    # Plans are priced like in the evaluator; the rules themselves become rows.
+    view = instance.view
+    space = PlanSpace(ruled_view(instance))
     points = join_points(NO_POINTS, *(batch.fitting(view.memory) for batch in space.points()))
 
     # Several frameworks may run the same plan. Like the evaluator, keep the one with least memory:

@@ -46,12 +46,13 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
 
 def _fastest(view: View, rules: Sequence[Rule], run: Run) -> tuple[UniformPlan, float] | None:
     """Return the best plan with its time, if there is one; raises `StoppedError`."""
+    view = within_memory_rules(view, rules)
     space = PlanSpace(view, batches=partial(_chains_within, view, rules))
     front = space.front(stop=lambda: run.stopping() is not None)
     if front is None:
         raise StoppedError
 
-    fitting = front.fitting(within_memory_rules(view, rules).memory)
+    fitting = front.fitting(view.memory)
     if not len(fitting):
         return None
     return space.plans(fitting)[-1], float(fitting.time[-1])

@@ -5,6 +5,8 @@ import pytest
 from fsdp2_traces import FITTED, TRACES, Trace
 
 import planner as pl
+from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
+from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.frameworks.fsdp2_phases import fsdp2_phases
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.proofs.memory_bound import smallest_memory
@@ -162,9 +164,64 @@ def test_a_secondary_copy_that_is_left_to_deepspeed_gets_no_overlap():
 def test_zero3_gets_no_overlap_where_fsdp2_would_double_the_experts(model, gpus, overlaps):
     """On 24 shards, FSDP2 pads 8 experts to 24; 64 divide their width; 72 pad 128 to 144."""
     job = {"sequence": 4096, "global_batch": 2 * gpus}
-    zero3 = pl.solve(sharding_job(model, f"H100:{gpus}", **job), "zero3").metrics
+    instance = sharding_job(model, f"H100:{gpus}", **job)
+    without_megatron = pl.load(instance, overrides=["policy.frameworks=[fsdp2, deepspeed]"])
+    zero3 = pl.solve(without_megatron, "zero3").metrics
     parts = zero3["compute_time"] + zero3["communication_time"] + zero3["optimizer_time"]
     assert (zero3["step_time"] < 0.99 * parts) == overlaps
+
+
+def mixtral_on_24(*overrides):
+    instance = sharding_job("mixtral-8x7b", "H100:24", sequence=4096, global_batch=192)
+    return pl.load(instance, overrides=list(overrides))
+
+
+def test_zero3_with_doubled_experts_has_the_time_and_memory_of_megatron_fsdp():
+    result = pl.solve(mixtral_on_24())
+    assert "in Megatron-FSDP" in result.headline
+    assert pl.verify(result)
+
+    # With ample memory and no other framework, the plan has the overlap and no margin.
+    in_fsdp2 = mixtral_on_24("policy.frameworks=[fsdp2]", "limits.memory=200 GiB")
+    assert result.value == pytest.approx(1.05 * pl.evaluate(in_fsdp2, result.plan).value)
+
+    without_deepspeed = pl.solve(mixtral_on_24("policy.frameworks=[fsdp2, megatron_fsdp]"))
+    assert without_deepspeed.value == pytest.approx(result.value)
+    assert without_deepspeed.metrics["memory"] == pytest.approx(result.metrics["memory"])
+
+
+@pytest.mark.parametrize(
+    "override",
+    [
+        "limits.memory=62 GiB",
+        "constraints=[{name: lean, sum: memory, at_most: 62 GiB}]",
+    ],
+)
+@pytest.mark.parametrize("method", ["auto", "formulation"])
+def test_zero3_that_only_deepspeed_holds_gets_no_overlap(override, method):
+    result = pl.solve(mixtral_on_24(override), method)
+    assert "in DeepSpeed" in result.headline
+    assert result.is_optimal
+    assert pl.verify(result)
+
+    parts = ("compute_time", "communication_time", "optimizer_time")
+    assert result.value == pytest.approx(sum(result.metrics[part] for part in parts))
+
+
+@pytest.mark.parametrize(
+    "overrides",
+    [
+        (),
+        ("policy.frameworks=[fsdp2, deepspeed, megatron_fsdp]", "precision.forward=[16, 8]"),
+    ],
+)
+def test_the_search_and_the_evaluator_agree_on_doubled_experts(overrides):
+    instance = mixtral_on_24(*overrides)
+    space = PlanSpace(instance.view)
+    front = space.front(stop=lambda: False)
+    for plan, time, memory in zip(space.plans(front), front.time, front.memory, strict=True):
+        metrics = evaluate(instance, plan).metrics
+        assert (metrics["step_time"], metrics["memory"]) == pytest.approx((time, memory))
 
 
 def test_doubled_experts_keep_the_overlap_if_deepspeed_is_not_allowed():
