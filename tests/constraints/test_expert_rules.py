@@ -192,7 +192,8 @@ def test_rules_that_need_too_many_moves_are_named():
     assert not values_within(330, "limited moves", named)
     for others in itertools.combinations(named, len(named) - 1):
         assert values_within(330, "limited moves", others)
-    assert "failed to isolate" not in result.why[0].message
+    assert "and `limits.moves` conflict, and the conflict needs each" in result.why[0].message
+    assert values_within(330, "plain", named)
 
 
 @repeated("seed", range(100), quick=2, in_ci=18)

@@ -88,8 +88,12 @@ def within_rules(view: View, rules: Sequence[Rule], heuristic_answer: Answer, ru
         return program.solve(ilp_run).status is Status.INFEASIBLE
 
     needed = deletion_filter(np.arange(len(rules)), are_in_conflict)
+    labels = [rules[owner].name for owner in needed]
+    if view.fields.limits.moves is not None:  # The repair has met the rules with more moves.
+        labels.append("limits.moves")
+
     stopped_by = ilp_run.stopping()
-    conflict = Conflict(tuple(rules[owner].name for owner in needed), not stopped_by, stopped_by)
+    conflict = Conflict(tuple(labels), not stopped_by, stopped_by)
     return replace(answer, reasons=(conflict_reason(conflict, field="constraints"),))
 
 

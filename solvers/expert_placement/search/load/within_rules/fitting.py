@@ -12,6 +12,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, IntArray
+from planner.models.base.readable import counted
 from planner.models.constraints.rule import Rule
 from planner.models.expert_placement.costs.objectives import moves
 from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
@@ -151,8 +152,8 @@ class Fitter:
             placed = balanced_within(view, self._rows, start, is_open, run)
 
         if placed is None:
-            needed = moves(view, start).sum()
-            note = f"Meeting `constraints` took {needed:,} moves, more than `limits.moves` allows."
+            needed = counted(int(moves(view, start).sum()), "move")
+            note = f"Meeting `constraints` took {needed}, more than `limits.moves` allows."
             answer = Answer(notes=(note,))
         else:
             if is_placed_by_time(view):
