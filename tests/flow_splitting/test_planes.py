@@ -215,6 +215,6 @@ def test_equal_planes_are_as_fast_as_one_with_their_total_rate(seed):
 @repeated("seed", [10, 8, 3, *range(12, 14)], quick=0, in_ci=3)
 def test_the_exports_deliver_the_predicted_time_and_the_advice_never_loses(seed):
     found = ratios(seed)
-    assert found["plan: `value` / sampled time"] == pytest.approx(1, abs=0.03)
+    assert found["plan: paced / sampled time"] == pytest.approx(1, abs=0.03)
     assert found["tuned ECMP: quoted / sampled time"] == pytest.approx(1, abs=0.03)
     assert found["advice / tuned ECMP"] <= 1.01

@@ -43,7 +43,7 @@ def ratios(seed: int) -> dict[str, float]:
     jobs = np.divide(*(each.metrics.get("job_times", each.value) for each in (result, tuned)))
     paced = result.metrics.get("paced_time", result.value)  # The sampler does not replay jobs.
     return {
-        "plan: `value` / sampled time": paced / planned,
+        "plan: paced / sampled time": paced / planned,
         "tuned ECMP: quoted / sampled time": quoted / hashed,
         ADVICE: advised / hashed,
         "the job that gains most: plan / tuned ECMP": jobs.min(),

@@ -94,7 +94,7 @@ def with_advice(
     replay_favours_ecmp = summary.compared is not None or (bool(jobs) and not is_faster)
     with_small_gain = summary
     if has_job_startups and is_faster:  # The default wording would state the gain of the transfers.
-        reason = f"with start-up, the plan is only {gain_text(workload_gain)} faster"
+        reason = f"with start-up, the plan is {gain_text(workload_gain)} faster"
         with_small_gain = replace(summary, reason=reason)
     if (tuning.is_weighted or replay_favours_ecmp) and not is_worthwhile:
         return _advising_ecmp(instance, plan, with_small_gain, tuning)

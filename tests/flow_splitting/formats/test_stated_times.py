@@ -91,7 +91,7 @@ def two_all_reduces(*sizes):
 def test_advice_against_a_plan_states_the_gain_with_start_up():
     """The transfers take 21.9 and 29.8 us, and the start-up 339 us."""
     headline = two_all_reduces("4 MB", "4 MB").headline
-    percent = headline.partition("with start-up, the plan is only ")[2].partition(" %")[0]
+    percent = headline.partition("with start-up, the plan is ")[2].partition(" %")[0]
     assert float(percent) == pytest.approx(100 * (29.8 - 21.9) / (21.9 + 339), abs=0.5)
 
 
