@@ -8,6 +8,7 @@ from planner.models.descriptions.names import normalised
 
 _AMD = re.compile(r"\bMI\d{3}", re.IGNORECASE)
 _CDNA2 = re.compile(r"\bMI2\d\d", re.IGNORECASE)
+_CDNA3 = re.compile(r"\bMI3[0-4]\d", re.IGNORECASE)
 _NVIDIA = re.compile(r"\b(NVIDIA|RTX|T4|L4|(G?[BH]|[ALV])\d{2,3}(?!\d))", re.IGNORECASE)
 
 
@@ -51,6 +52,11 @@ def is_amd(name: str) -> bool:
 def is_cdna2(name: str) -> bool:
     """Return whether a GPU is of AMD's series MI200, which has no FP8."""
     return _CDNA2.search(name) is not None
+
+
+def is_cdna3(name: str) -> bool:
+    """Return whether a GPU is of AMD's series MI300, which has FP8 but no FP4."""
+    return _CDNA3.search(name) is not None
 
 
 def is_hopper_or_blackwell(name: str) -> bool:

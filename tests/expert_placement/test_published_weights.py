@@ -93,6 +93,27 @@ def test_amd_gpus_have_fp8_from_mi300_on(gpu, has_fp8):
     assert (missing_kernels(by_repository.view) is None) == has_fp8
 
 
+@pytest.mark.parametrize("model", ["gpt-oss-120b", "deepseek-v4-flash", "kimi-k3"])
+@pytest.mark.parametrize(
+    ("gpu", "has_fp4"), [("MI300X", False), ("MI325X", False), ("MI355X", True)]
+)
+def test_amd_gpus_load_published_fp4_from_mi350_on(model, gpu, has_fp4):
+    """SGLang 1.0.2 registers `mxfp4` on AMD only for gfx95; gfx942 has no FP4 MoE kernel."""
+    cluster = {"cluster": f"{gpu}:8"}
+    by_name = pl.load(question(model) | cluster)
+    assert (by_name.model.bytes_per_weight < 1) == has_fp4
+
+    by_repository = pl.load(question(CHECKPOINTS[model]) | cluster)
+    assert (missing_kernels(by_repository.view) is None) == has_fp4
+
+
+@pytest.mark.parametrize("model", ["amd/DeepSeek-R1-MXFP4", "moonshotai/Kimi-K2.5"])
+def test_an_mi300x_widens_other_4_bit_weights(model):
+    instance = pl.load(question(model) | {"cluster": "MI300X:8"})
+    assert instance.model.bytes_per_weight < 1
+    assert missing_kernels(instance.view) is None
+
+
 def test_every_quantised_model_has_its_checkpoint():
     for family in FAMILIES.values():
         for name in family.models:

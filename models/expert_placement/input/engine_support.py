@@ -82,8 +82,10 @@ class Family:
             return True
         if generation == "ampere":  # It lacks FP8, but Marlin widens 4 bits for the product.
             return self.precision in ("INT4", "MXFP4")
-        if generation == "cdna2":  # It lacks FP8 too, and SGLang has MXFP4 only for later AMD GPUs.
+        if generation == "cdna2":  # It lacks FP8 too.
             return self.precision == "INT4"
+        if generation == "cdna3":  # On AMD, SGLang loads publishers' FP4 only from MI350 on.
+            return self.precision in ("INT4", "FP8")
         return generation not in ("volta", "turing")
 
 
