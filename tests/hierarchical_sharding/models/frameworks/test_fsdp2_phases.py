@@ -1,13 +1,18 @@
 """The phases of FSDP2's step in a `transformers` model, by hand and against traces."""
 
+import math
+from dataclasses import replace
+
 import numpy as np
 import pytest
 from fsdp2_traces import FITTED, TRACES, Trace
 
 import planner as pl
-from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
-from planner.models.hierarchical_sharding.evaluate import evaluate
+from planner.models.hierarchical_sharding.costs.pareto import join_points
+from planner.models.hierarchical_sharding.costs.uniform import PlanSpace, uniform_front
+from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
 from planner.models.hierarchical_sharding.frameworks.fsdp2_phases import fsdp2_phases
+from planner.models.hierarchical_sharding.frameworks.rules import refusal
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.proofs.memory_bound import smallest_memory
 from planner.results.instance import question_rows
@@ -212,16 +217,37 @@ def test_zero3_that_only_deepspeed_holds_gets_no_overlap(override, method):
     "overrides",
     [
         (),
-        ("policy.frameworks=[fsdp2, deepspeed, megatron_fsdp]", "precision.forward=[16, 8]"),
+        (
+            "policy.frameworks=[fsdp2, deepspeed, megatron_fsdp]",
+            "precision={forward: [16, 8], backward: [16, 8], gradients: [16, 4]}",
+            "job.gradient_bytes=2",
+        ),
     ],
 )
-def test_the_search_and_the_evaluator_agree_on_doubled_experts(overrides):
+def test_megatron_fsdp_takes_no_zero3_that_it_cannot_run(overrides):
+    """It keeps no gathered parameters, and quantises nothing."""
     instance = mixtral_on_24(*overrides)
     space = PlanSpace(instance.view)
-    front = space.front(stop=lambda: False)
-    for plan, time, memory in zip(space.plans(front), front.time, front.memory, strict=True):
+    points = join_points(*space.points())
+
+    is_any_refused = False
+    for plan, time in zip(space.plans(points), points.time, strict=True):
+        if math.prod(plan.sharding.secondary) < 24:
+            continue
         metrics = evaluate(instance, plan).metrics
-        assert (metrics["step_time"], metrics["memory"]) == pytest.approx((time, memory))
+        assert metrics["step_time"] == pytest.approx(time)
+
+        if refusal(instance.view, "megatron_fsdp", shares_of(instance.view, plan)):
+            is_any_refused = True
+            parts = ("compute_time", "communication_time", "optimizer_time")
+            assert time == pytest.approx(sum(metrics[part] for part in parts))
+    assert is_any_refused
+
+
+def test_fsdp2_alone_does_not_get_the_memory_of_megatron_fsdp():
+    view = mixtral_on_24().view
+    assert len(uniform_front(view).fitting(view.memory))
+    assert not len(uniform_front(replace(view, frameworks=("fsdp2",))).fitting(view.memory))
 
 
 def test_doubled_experts_keep_the_overlap_if_deepspeed_is_not_allowed():
