@@ -106,6 +106,9 @@ def test_amd_gpus_load_published_fp4_from_mi350_on(model, gpu, has_fp4):
     by_repository = pl.load(question(CHECKPOINTS[model]) | cluster)
     assert (missing_kernels(by_repository.view) is None) == has_fp4
 
+    by_width = pl.load(question({"name": model, "bytes_per_weight": 0.53125}) | cluster)
+    assert (missing_kernels(by_width.view) is None) == has_fp4
+
 
 @pytest.mark.parametrize("model", ["amd/DeepSeek-R1-MXFP4", "moonshotai/Kimi-K2.5"])
 def test_an_mi300x_widens_other_4_bit_weights(model):
