@@ -141,7 +141,9 @@ class ShardingDegrees(ArrayForm):
                 # The framework's own buffers must fit too. They are computed once per distinct
                 # sharding, of which a framework runs few, however large the batch is.
                 distinct, position = np.unique(degrees[rows], axis=0, return_inverse=True)
-                overhead = uniform_overheads(view, family.framework, distinct, keep, schedule)
+                overhead = uniform_overheads(
+                    family.costs.view, family.framework, distinct, keep, schedule
+                )
                 rows = rows[overhead[position] <= headroom[rows]]
             else:
                 rows = rows[headroom[rows] >= 0]

@@ -61,7 +61,7 @@ class Durations:
     """The fraction by which the step time is raised if Megatron-FSDP is the only allowed framework
     that can run the plan; 0 otherwise."""
     hides_nothing: BoolArray
-    """Whether only DeepSpeed's ZeRO-3 can run the plan, while the instance has FSDP2's overlap."""
+    """Whether only DeepSpeed's ZeRO-3 can run the plan, while the instance has FSDP's overlap."""
     is_plain_zero3: BoolArray
     """Whether the plan is the one that `megatron_takes_zero3` decides on."""
 
@@ -133,6 +133,13 @@ class CostTables:
             seconds["backward"] = np.zeros(len(plans))
         seconds["optimizer"] = optimizer_seconds(self.view, self.vectors.product[plans.optimizer])
 
+        # DeepSpeed quantises no other collective without one of these two.
+        widths = [
+            min(self.view.bits(name)) if bits is None else getattr(bits, name)
+            for name in ("forward", "gradients")
+        ]
+        is_unquantised = min(widths) == 16
+
         overlaps_update, margin = megatron_terms(self.view, self.vectors, plans, keep)
         return Durations(
             **seconds,
@@ -141,7 +148,7 @@ class CostTables:
             rings_apart=self.vectors.has_rings_apart(plans),
             margin=margin,
             hides_nothing=is_left_to_deepspeed(self.view, self.vectors, plans),
-            is_plain_zero3=is_plain_zero3(self.vectors, plans, keep),
+            is_plain_zero3=is_plain_zero3(self.vectors, plans, keep) & is_unquantised,
         )
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:

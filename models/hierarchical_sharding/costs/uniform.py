@@ -87,9 +87,9 @@ class PlanSpace:
                 if view.counts_framework_memory:
                     # Add the framework's own buffers. `degrees` is (plans, states, levels).
                     degrees = self.vectors.table[np.stack(batch.take(rows).states, axis=1)]
-                    framework = self.families[variant.family].framework
+                    family = self.families[variant.family]
                     memory = memory + uniform_overheads(
-                        view, framework, degrees, variant.keep, schedule
+                        family.costs.view, family.framework, degrees, variant.keep, schedule
                     )
 
                 memory = memory + schedule.activations + view.reserved_memory

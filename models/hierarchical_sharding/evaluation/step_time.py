@@ -41,7 +41,7 @@ class _Traits(NamedTuple):
     margin: float
     """The fraction that is added to the step time; 0 unless only Megatron-FSDP runs the plan."""
     hides_nothing: bool
-    """Whether only DeepSpeed's ZeRO-3 can run the plan, while the instance has FSDP2's overlap."""
+    """Whether only DeepSpeed's ZeRO-3 can run the plan, while the instance has FSDP's overlap."""
 
 
 def _traits_of(view: View, share: Share) -> _Traits:

@@ -13,7 +13,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fits, overhead
 from planner.models.hierarchical_sharding.frameworks.rules import leaves_zero3_to, refusal
 from planner.models.hierarchical_sharding.input.training import EXPORTED, Schedule
-from planner.models.hierarchical_sharding.plan import STATES, Sharding, Share
+from planner.models.hierarchical_sharding.plan import STATES, Precisions, Sharding, Share
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 
 
@@ -40,12 +40,10 @@ def overheads(
 def megatron_takes_zero3(view: View, schedule: Schedule) -> bool:
     """Return whether plain ZeRO-3 has the time and the memory of Megatron-FSDP.
 
-    It does if FSDP2 would double the experts, and Megatron-FSDP holds the plan. DeepSpeed, which
-    overlaps nothing, is left with the plans that need its smaller buffers or its quantisation.
+    It does if FSDP2 leaves it the plan, and it holds the plan. DeepSpeed, which overlaps nothing,
+    is left with the plans that need its smaller buffers, a secondary copy or quantisation.
     """
     if not leaves_zero3_to(view, "megatron_fsdp"):
-        return False
-    if any(bits < 16 for name in COLLECTIVES for bits in view.bits(name)):
         return False
 
     all_ranks = view.layers[0].fanout
@@ -59,7 +57,8 @@ def is_taken_by_megatron(view: View, sharding: Sharding, schedule: Schedule) -> 
     """Return whether a sharding is plain ZeRO-3, and `megatron_takes_zero3` holds."""
     all_ranks = view.layers[0].fanout
     is_plain_zero3 = sharding.secondary == all_ranks and not sharding.keep
-    return is_plain_zero3 and megatron_takes_zero3(view, schedule)
+    is_unquantised = sharding.bits.forward == sharding.bits.gradients == 16
+    return is_plain_zero3 and is_unquantised and megatron_takes_zero3(view, schedule)
 
 
 def beyond_reserve(view: View, extra: float) -> float:
@@ -76,6 +75,8 @@ def uniform_overheads(
 
     Parameters
     ----------
+    view
+        The instance with the bit widths of the plans' family.
     degrees
         Shape (plans, 4, levels): the sharding degrees of the parameters (p), their secondary copy
         (q), the gradients (g) and the optimizer state (o).
@@ -84,9 +85,13 @@ def uniform_overheads(
     schedule
         The micro-batches and recomputation of all plans.
     """
+    bits = Precisions.model_validate({name: min(view.bits(name)) for name in COLLECTIVES})
+
     extra = []
     for p, q, g, o in degrees.tolist():
-        sharding = Sharding(parameters=p, secondary=q, gradients=g, optimizer=o, keep=keep)
+        sharding = Sharding(
+            parameters=p, secondary=q, gradients=g, optimizer=o, keep=keep, bits=bits
+        )
         name = framework
         if "megatron_fsdp" in view.frameworks and is_taken_by_megatron(view, sharding, schedule):
             name = "megatron_fsdp"

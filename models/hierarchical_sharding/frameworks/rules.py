@@ -56,29 +56,33 @@ def pads_experts(
 
 
 def is_left_to_deepspeed(view: View, vectors: DegreeVectors, plans: PlanBatch) -> Mask:
-    """Return the ZeRO-3 plans that FSDP2 is allowed to run, but for which it would pad experts.
+    """Return the ZeRO-3 plans that FSDP2 may not run, or for which it would pad experts.
 
-    The instance has FSDP2's overlap, which these plans lack: DeepSpeed's ZeRO-3 hides nothing.
+    The instance has another framework's overlap, which these lack: DeepSpeed's ZeRO-3 has none.
     """
-    if not _has_fsdp2_overlap(view):
-        return np.zeros(len(plans), dtype=bool)
-
-    is_left = pads_experts("fsdp2", view.layers, vectors, plans)
+    is_left = np.zeros(len(plans), dtype=bool)
+    if _has_fsdp_overlap(view) and "fsdp2" in view.priced_frameworks:
+        is_left = pads_experts("fsdp2", view.layers, vectors, plans)
     if leaves_zero3_to(view, "deepspeed"):
         is_left |= plans.parameters == len(vectors) - 1
     return is_left
 
 
 def leaves_zero3_to(view: View, framework: str) -> bool:
-    """Return whether a framework is allowed, and FSDP2's ZeRO-3 would send twice the experts."""
-    if not _has_fsdp2_overlap(view) or framework not in view.priced_frameworks:
+    """Return whether a framework is allowed, while FSDP2 is not or would send twice the experts."""
+    if not _has_fsdp_overlap(view) or framework not in view.priced_frameworks:
         return False
+    if "fsdp2" not in view.priced_frameworks:
+        return True
     return any(layer.padding_factor(math.prod(layer.fanout)) >= 2 for layer in view.layers)
 
 
-def _has_fsdp2_overlap(view: View) -> bool:
-    priced = view.priced_frameworks
-    return "fsdp2" in priced and "any" not in (*priced, *view.frameworks)
+def _has_fsdp_overlap(view: View) -> bool:
+    """Return whether the overlap is FSDP2's, or Megatron-FSDP's while DeepSpeed is allowed too."""
+    priced = set(view.priced_frameworks)
+    if "any" in (*priced, *view.frameworks) or view.machine.devices == 1:
+        return False
+    return "fsdp2" in priced or {"deepspeed", "megatron_fsdp"} <= priced
 
 
 def is_plain_zero3(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:

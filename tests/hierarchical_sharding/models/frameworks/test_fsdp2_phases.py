@@ -206,6 +206,7 @@ def test_zero3_with_doubled_experts_has_the_time_and_memory_of_megatron_fsdp():
 def test_zero3_that_only_deepspeed_holds_gets_no_overlap(override, method):
     result = pl.solve(mixtral_on_24(override), method)
     assert "in DeepSpeed" in result.headline
+    assert "except those of DeepSpeed's ZeRO-3" in str(question_rows(mixtral_on_24(override)))
     assert result.is_optimal
     assert pl.verify(result)
 
@@ -242,6 +243,23 @@ def test_megatron_fsdp_takes_no_zero3_that_it_cannot_run(overrides):
             parts = ("compute_time", "communication_time", "optimizer_time")
             assert time == pytest.approx(sum(metrics[part] for part in parts))
     assert is_any_refused
+
+
+@pytest.mark.parametrize(
+    "override", ["policy.frameworks=[deepspeed, megatron_fsdp]", "precision.backward=[16, 8]"]
+)
+def test_choices_that_go_unused_leave_zero3_in_megatron_fsdp(override):
+    result = pl.solve(mixtral_on_24(override))
+    assert "in Megatron-FSDP" in result.headline
+    assert result.value == pytest.approx(pl.solve(mixtral_on_24()).value)
+
+
+def test_deepspeed_does_not_get_the_overlap_of_megatron_fsdp():
+    instance = sharding_job("llama-3-8b", "H100:32", sequence=4096, global_batch=64)
+    both = pl.load(instance, overrides=["policy.frameworks=[deepspeed, megatron_fsdp]"])
+    hpz = pl.solve(both, "hpz").metrics
+    parts = ("compute_time", "communication_time", "optimizer_time")
+    assert hpz["step_time"] == pytest.approx(sum(hpz[part] for part in parts))
 
 
 def test_fsdp2_alone_does_not_get_the_memory_of_megatron_fsdp():
