@@ -265,11 +265,6 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
     if not view.minimises_step_time:
         return communication
 
-    if megatron_takes_zero3(view, schedule):
-        margin = np.where(times.is_plain_zero3, view.megatron_margin, times.margin)
-        hides_nothing = times.hides_nothing & ~times.is_plain_zero3
-        times = replace(times, margin=margin, hides_nothing=hides_nothing)
-
     scale = 1 + times.margin
     compute = microbatches * (schedule.forward + schedule.backward)
     without_overlap = compute + communication + times.optimizer
@@ -279,7 +274,16 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
         return scale * without_overlap
     if _only_prefetches(view):  # `prefetch`
         return scale * _step_with_prefetch(schedule, times)
-    return np.asarray(scale * (without_overlap - _saved_by_full_overlap(view, schedule, times)))
+
+    time = np.asarray(scale * (without_overlap - _saved_by_full_overlap(view, schedule, times)))
+    if not megatron_takes_zero3(view, schedule):
+        return time
+
+    # The margin takes at most the gain of the overlap, so that more memory is never slower.
+    overlapping = replace(times, hides_nothing=np.zeros_like(times.hides_nothing))
+    saved = _saved_by_full_overlap(view, schedule, overlapping)
+    with_margin = (1 + view.megatron_margin) * (without_overlap - saved)
+    return np.where(times.is_plain_zero3, np.minimum(with_margin, without_overlap), time)
 
 
 def _only_prefetches(view: View) -> bool:

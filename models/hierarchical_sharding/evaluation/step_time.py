@@ -70,7 +70,8 @@ def time_metrics(
     # Traits and exposed fractions apply only to uniform plans, so one share can stand for all.
     share = shares[0]
     traits = _traits_of(view, share)
-    if is_taken_by_megatron(view, share.sharding, schedule):
+    is_in_megatron = is_taken_by_megatron(view, share.sharding, schedule)
+    if is_in_megatron:
         traits = traits._replace(margin=view.megatron_margin, hides_nothing=False)
 
     microbatches = schedule.microbatches
@@ -93,6 +94,8 @@ def time_metrics(
     if optimizer:
         times["optimizer_time"] = optimizer
     times["step_time"] = (step + optimizer) * (1 + traits.margin)
+    if is_in_megatron:  # Its margin takes at most the gain of the overlap.
+        times["step_time"] = min(times["step_time"], compute + communication + optimizer)
     return times | {f"{name}_time": value for name, value in (repeated | once).items()}
 
 

@@ -78,11 +78,15 @@ def leaves_zero3_to(view: View, framework: str) -> bool:
 
 
 def _has_fsdp_overlap(view: View) -> bool:
-    """Return whether the overlap is FSDP2's, or Megatron-FSDP's while DeepSpeed is allowed too."""
-    priced = set(view.priced_frameworks)
+    """Return whether the instance has an overlap of ZeRO-3 that DeepSpeed must not be given."""
+    priced = view.priced_frameworks
     if "any" in (*priced, *view.frameworks) or view.machine.devices == 1:
         return False
-    return "fsdp2" in priced or {"deepspeed", "megatron_fsdp"} <= priced
+    if view.exposed is None or view.exposes_fsdp:  # All frameworks then take the same time.
+        return False
+    if "deepspeed" in priced:
+        return view.lists_fsdp2 or "megatron_fsdp" in priced
+    return "fsdp2" in priced
 
 
 def is_plain_zero3(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> Mask:

@@ -262,6 +262,30 @@ def test_deepspeed_does_not_get_the_overlap_of_megatron_fsdp():
     assert hpz["step_time"] == pytest.approx(sum(hpz[part] for part in parts))
 
 
+def test_quantisation_that_rules_out_fsdp2_also_takes_its_overlap():
+    instance = sharding_job("llama-3-70b", "H100:32", sequence=4096, global_batch=128)
+    overrides = ["policy.frameworks=[fsdp2, deepspeed]", "precision.gradients=4"]
+    quantised = pl.solve(pl.load(instance, overrides=overrides)).metrics
+    parts = ("compute_time", "communication_time", "optimizer_time")
+    assert quantised["step_time"] == pytest.approx(sum(quantised[part] for part in parts))
+
+
+@pytest.mark.parametrize(("gpus", "has_overlap"), [("L40S:8", False), ("A100-80G:8", True)])
+def test_the_margin_of_megatron_fsdp_never_makes_zero3_slower_than_deepspeed(gpus, has_overlap):
+    instance = sharding_job("llama-3-8b", gpus, sequence=4096, global_batch=256)
+    both = pl.load(instance, overrides=["policy.frameworks=[deepspeed, megatron_fsdp]"])
+    assert ("in Megatron-FSDP" in pl.solve(both, "zero3").headline) == has_overlap
+
+    space = PlanSpace(both.view)
+    points = join_points(*space.points())
+    parts = ("compute_time", "communication_time", "optimizer_time")
+    for plan, time in zip(space.plans(points), points.time, strict=True):
+        if math.prod(plan.sharding.secondary) == 8:
+            metrics = evaluate(both, plan).metrics
+            assert metrics["step_time"] == pytest.approx(time)
+            assert time <= sum(metrics[part] for part in parts) * (1 + 1e-9)
+
+
 def test_fsdp2_alone_does_not_get_the_memory_of_megatron_fsdp():
     view = mixtral_on_24().view
     assert len(uniform_front(view).fitting(view.memory))
