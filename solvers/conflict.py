@@ -91,6 +91,18 @@ def find_conflict(
     return Conflict(tuple(labels), is_minimal, None if is_minimal else stopped_by)
 
 
+def deletion_filter(
+    rules: Sequence[int], are_in_conflict: Callable[[list[int]], bool]
+) -> list[int]:
+    """Return a minimal subset of some conflicting rules, by dropping one at a time."""
+    needed = list(rules)
+    for rule in rules:
+        others = [other for other in needed if other != rule]
+        if are_in_conflict(others):
+            needed = others
+    return needed
+
+
 def _rows_outside(
     library: ModellingLibrary, added: Mapping[str, Sequence[Any]], labels: Sequence[str]
 ) -> list[Any]:

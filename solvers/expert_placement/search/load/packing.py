@@ -28,7 +28,7 @@ from planner.models.expert_placement.proofs.packings import is_lower_bound
 from planner.models.expert_placement.proofs.peaks.layers import load_bound
 from planner.models.expert_placement.proofs.step_packings import placements_below
 from planner.models.expert_placement.view import BoolArray, View
-from planner.solvers.conflict import Conflict, conflict_reason
+from planner.solvers.conflict import Conflict, conflict_reason, deletion_filter
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Status
 from planner.solvers.expert_placement.common.answers import NO_GROUP_ASSIGNMENT, method
@@ -45,7 +45,6 @@ from planner.solvers.expert_placement.search.load import balance
 from planner.solvers.expert_placement.search.load.replica_duals import peak_certificate
 from planner.solvers.expert_placement.search.load.stages.finishing import finish_answer, with_shares
 from planner.solvers.expert_placement.search.load.stages.quick_start import quick_placement
-from planner.solvers.expert_placement.search.load.within_rules.refutation import deletion_filter
 from planner.solvers.rebalancing.policy import preserve_slots
 
 DEFAULT_SECONDS = 60.0
@@ -87,7 +86,7 @@ def within_rules(view: View, rules: Sequence[Rule], heuristic_answer: Answer, ru
         add_rule_rows(program, view, [rules[owner] for owner in owners], layers, variables)
         return program.solve(ilp_run).status is Status.INFEASIBLE
 
-    needed = deletion_filter(np.arange(len(rules)), are_in_conflict)
+    needed = deletion_filter(range(len(rules)), are_in_conflict)
     labels = [rules[owner].name for owner in needed]
     if view.fields.limits.moves is not None:  # The repair has met the rules with more moves.
         labels.append("limits.moves")

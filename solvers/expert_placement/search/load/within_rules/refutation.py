@@ -4,7 +4,7 @@ An *elastic* LP minimises the total violation of the rules' rows. If that is pos
 variables are a Farkas certificate. Otherwise the conflict is only solver-reported, by the ILP.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 from scipy import sparse
@@ -22,7 +22,7 @@ from planner.models.expert_placement.proofs.rule_conflicts import (
     rule_conflict,
 )
 from planner.models.expert_placement.view import View
-from planner.solvers.conflict import Conflict, conflict_reason
+from planner.solvers.conflict import Conflict, conflict_reason, deletion_filter
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.highs import solve_lp
 from planner.solvers.engines.outcome import Status
@@ -63,7 +63,7 @@ def answer_without_plan(
         reduced = integer_solution(_only(rows, owners), np.zeros(len(rows.most)), run)
         return reduced.status is Status.INFEASIBLE
 
-    needed = deletion_filter(rows.owner, are_in_conflict)
+    needed = deletion_filter(_rules_among(rows.owner), are_in_conflict)
     stopped_by = run.stopping()
     conflict = Conflict(tuple(rules[owner].name for owner in needed), not stopped_by, stopped_by)
     reason = conflict_reason(conflict, field="constraints")
@@ -85,19 +85,15 @@ def _certified(view: View, rules: Sequence[Rule], layer: int, run: Run) -> Answe
 
     if not are_in_conflict(list(range(len(rules)))):
         return None
-    deletion_filter(rows.owner[proofs[0] != 0], are_in_conflict)
+    deletion_filter(_rules_among(rows.owner[proofs[0] != 0]), are_in_conflict)
     certificate = ConflictCertificate(layer=layer, multipliers=proofs[-1])
     return Answer(infeasible=True, certificate=certificate)
 
 
-def deletion_filter(owners: IntArray, are_in_conflict: Callable[[list[int]], bool]) -> list[int]:
-    """Return a minimal set of rules in conflict, among the `owners` of some conflicting rows."""
-    needed: list[int] = np.setdiff1d(owners, BUILT_IN).tolist()
-    for owner in tuple(needed):
-        others = [other for other in needed if other != owner]
-        if are_in_conflict(others):
-            needed = others
-    return needed
+def _rules_among(owners: IntArray) -> list[int]:
+    """Return the distinct rules among the `owners` of some rows."""
+    rules: list[int] = np.setdiff1d(owners, BUILT_IN).tolist()
+    return rules
 
 
 def _only(rows: LayerRows, owners: list[int]) -> LayerRows:
